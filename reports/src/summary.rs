@@ -101,9 +101,47 @@ pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'sta
     if runs.into_iter().all(is_simulated) { "simulated" } else { "elapsed" }
 }
 
+/// More scenarios than this share the rows of a table.
+pub const ROWS_MAX: usize = 40;
+
+/// The runs for the table, renamed after their folders if there are too many scenarios.
+pub fn by_folder(runs: &[RunSummary]) -> Vec<RunSummary> {
+    let scenarios = BTreeSet::from_iter(runs.iter().map(|run| run.scenario.as_str()));
+    if scenarios.len() <= ROWS_MAX {
+        return runs.to_vec();
+    }
+    let folder = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
+        *counts.entry(folder).or_default() += 1;
+    }
+    let row = |run: &RunSummary| {
+        let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
+        let mut row = run.clone();
+        row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
+        row.scenario = counted.unwrap_or(row.scenario);
+        if run.verdict == Verdict::Skipped {
+            // The command says it once for all rows.
+            row.explanation.clear();
+        }
+        row
+    };
+    runs.iter().map(row).collect()
+}
+
 /// A table of runs, with totals.
 pub fn table(runs: &[RunSummary], colours: Colours) -> String {
     renamed_table(runs, &Tally::of(runs), colours)
+}
+
+/// The same, with a row for each folder if there are many scenarios. Not if one was skipped: its
+/// row has the reason.
+pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
+    let scenarios = BTreeSet::from_iter(runs.iter().map(|run| &run.scenario));
+    match scenarios.len() <= ROWS_MAX || runs.iter().any(RunSummary::was_skipped) {
+        true => table(runs, colours),
+        false => renamed_table(&by_folder(runs), &Tally::of(runs), colours),
+    }
 }
 
 /// The same for runs that were renamed to share rows. `tally` has their real names.

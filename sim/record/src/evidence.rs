@@ -46,8 +46,8 @@ pub struct Evidence {
 pub struct ThreadStall {
     /// When it began.
     pub at: Time,
-    /// The server's member.
-    pub member: crate::MemberIndex,
+    /// When the thread could go on.
+    pub until: Time,
     /// The nearest line of etcd's source: `mvcc/kvstore.go:212`.
     pub place: String,
 }

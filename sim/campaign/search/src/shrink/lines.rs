@@ -16,7 +16,8 @@ use detsim_language::{Script, parse, refuse_idle};
 /// the revision at which a restored cluster continues. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
 /// Each kind of fault may add settings of its own.
-const KEPT: [&str; 10] = [
+const KEPT: [&str; 11] = [
+    NO_COMPACTIONS,
     "cmd=",
     "files=",
     "restart=",
@@ -28,6 +29,9 @@ const KEPT: [&str; 10] = [
     "bump-revision=",
     "mark-compacted",
 ];
+
+/// Without this word, a workload would compact again.
+const NO_COMPACTIONS: &str = "compactions=0%";
 
 /// Settings whose values are lists of independent items.
 const LISTS: [&str; 2] = ["go-variables=", "feature-gates="];
@@ -236,17 +240,33 @@ impl Lines {
         lines.without_words(&empty)
     }
 
+    /// The lines that begin or end stalls.
+    pub fn stalls(&self) -> BTreeSet<usize> {
+        let is_stall = |line: &[String]| {
+            line.get(if line[0] == "at" { 2 } else { 0 }).is_some_and(|it| it == "stall")
+        };
+        self.free().into_iter().filter(|at| is_stall(&self.lines[*at])).collect()
+    }
+
+    /// A copy whose workloads do not compact. A compaction that stays is named as a cause.
+    pub fn without_compactions(&self) -> Lines {
+        let settings = self
+            .words()
+            .into_iter()
+            .filter(|it| parts(self.word(*it)).0 == parts(NO_COMPACTIONS).0);
+        settings.fold(self.clone(), |lines, position| {
+            lines.with_word(position, NO_COMPACTIONS.to_owned())
+        })
+    }
+
     /// A copy in which all stalls are at these lines of source, and nowhere else.
     pub fn stalling_at(&self, places: &[String]) -> Lines {
         let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
         let setting = format!("places=\"{}\"", sorted.join(","));
         let mut lines = self.clone();
-        for at in self.free() {
+        for at in self.stalls() {
             let line = &mut lines.lines[at];
-            let keyword = if line[0] == "at" { 2 } else { 0 };
-            if line.get(keyword).is_some_and(|it| it == "stall")
-                && line.iter().all(|it| it != "never")
-            {
+            if line.iter().all(|it| it != "never") {
                 line.retain(|word| !word.contains('=') || word.starts_with("longest="));
                 line.push(setting.clone());
             }
@@ -289,6 +309,8 @@ impl Lines {
     pub fn numbers(&self) -> Vec<Position> {
         let is_time = |position: &Position| position.1 == 1 && self.is_timed(position.0);
         let all = self.words().into_iter().filter(|position| !is_time(position));
+        // More heartbeats explain nothing, and make every later attempt dearer.
+        let all = all.filter(|position| !self.word(*position).starts_with("heartbeat-interval="));
         all.filter(|position| !smaller(self.word(*position)).is_empty()).collect()
     }
 

@@ -177,8 +177,9 @@ impl Shrinker<'_> {
         let mut sampled = None;
         loop {
             let before = self.lines.clone();
-            self.leave_out_lines();
             self.narrow_stalls();
+            self.leave_out_lines();
+            self.attempt([self.lines.without_compactions()], Effort::Full, u64::MAX);
             self.leave_out_members();
             self.end_sooner(Effort::Some);
             self.leave_out_words();
@@ -351,8 +352,15 @@ impl Shrinker<'_> {
     /// left out.
     fn narrow_stalls(&mut self) {
         let mut places = latest_places(&self.record);
+        if places.is_empty()
+            || self
+                .attempt([self.lines.without_lines(&self.lines.stalls())], Effort::Some, u64::MAX)
+                .is_some()
+        {
+            return;
+        }
         let lines = self.lines.clone();
-        let mut counts = Vec::from_iter([1, 4, 16, usize::MAX].map(|it| places.len().min(it)));
+        let mut counts = Vec::from_iter([1, 3, 8, 24, usize::MAX].map(|it| places.len().min(it)));
         counts.dedup();
         let candidates = counts.iter().map(|count| lines.stalling_at(&places[..*count]));
         let Some(found) = self.attempt(candidates, Effort::Full, u64::MAX) else { return };
@@ -434,12 +442,15 @@ impl Shrinker<'_> {
     }
 }
 
-/// The lines of source at which threads stalled before a run's finding, the latest first.
+/// The lines of source at which threads stalled before a run's finding, the last to end first.
 fn latest_places(record: &RunRecord) -> Vec<String> {
     let (found, mut seen) = (record.primary().map_or(Time::NEVER, |it| it.at), BTreeSet::new());
-    let stalls = record.evidence.stalls.iter().rev();
+    let mut stalls = Vec::from_iter(record.evidence.stalls.iter().filter(|it| it.at <= found));
+    stalls.sort_by_key(|it| it.until);
     stalls
-        .filter(|it| it.at <= found && seen.insert(&it.place))
+        .into_iter()
+        .rev()
+        .filter(|it| seen.insert(&it.place))
         .map(|it| it.place.clone())
         .collect()
 }

@@ -1,7 +1,7 @@
 //! Tests of shrinking, with a fake judge that looks for required words, and of what keeps a cause.
 
 use detsim_harness::run::VOCABULARY;
-use detsim_record::{Evidence, MemberIndex, ThreadStall};
+use detsim_record::{Evidence, ThreadStall};
 
 use super::*;
 
@@ -43,7 +43,7 @@ impl Judge for Words {
 fn record() -> RunRecord {
     let stall = |line| ThreadStall {
         at: Time::ZERO,
-        member: MemberIndex(0),
+        until: Time::ZERO,
         place: format!("wal/wal.go:{line}"),
     };
     RunRecord {

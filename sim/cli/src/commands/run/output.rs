@@ -23,9 +23,6 @@ use crate::commands::shrink::AutoShrinkArgs;
 use crate::console;
 use crate::output::{at_once, command_on_run, junit, overruled, replay_command, request_table};
 
-/// Maximum number of scenarios that get a row each by default.
-const ROWS_MAX: usize = 40;
-
 /// The file with the verdict and the tally of all runs.
 const SUMMARY: &str = "summary.json";
 
@@ -162,7 +159,9 @@ impl<'a> Output<'a> {
                 eprint!("{}", overruled(&self.runs));
                 return;
             }
-            OutputFormat::Table(colours) => summary::renamed_table(&self.rows(), tally, colours),
+            OutputFormat::Table(colours) => {
+                summary::renamed_table(&summary::by_folder(&self.runs), tally, colours)
+            }
             OutputFormat::Rows(colours) | OutputFormat::Tour(colours) => {
                 summary::table(&self.runs, colours)
             }
@@ -205,31 +204,6 @@ impl<'a> Output<'a> {
 
     /// Whether there are too many scenarios for a row each.
     fn is_long(&self) -> bool {
-        self.scenarios().len() > ROWS_MAX
-    }
-
-    /// The runs for the table, renamed after their folders if there are too many scenarios.
-    fn rows(&self) -> Vec<RunSummary> {
-        if !self.is_long() {
-            return self.runs.clone();
-        }
-        let scenarios = self.scenarios();
-        let folder = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
-        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
-            *counts.entry(folder).or_default() += 1;
-        }
-        let row = |run: &RunSummary| {
-            let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
-            let mut row = run.clone();
-            row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
-            row.scenario = counted.unwrap_or(row.scenario);
-            if run.verdict == Verdict::Skipped {
-                // `skipped` says it once for all rows.
-                row.explanation.clear();
-            }
-            row
-        };
-        self.runs.iter().map(row).collect()
+        self.scenarios().len() > summary::ROWS_MAX
     }
 }

@@ -66,7 +66,13 @@ impl Base {
         let can = |need: Capability| {
             choice.kind().has(need) && !matches!(need, Capability::Apps | Capability::Sidecars)
         };
-        scenarios.retain(|it| it.template().is_none() && it.needs().into_iter().all(can));
+        // Generated scenarios have nemeses too, and cost less.
+        let is_scripted = |it: &Loaded| {
+            it.script.statements().all(|(_, it)| !matches!(it, Statement::Nemesis(_)))
+        };
+        scenarios.retain(|it| {
+            it.template().is_none() && is_scripted(it) && it.needs().into_iter().all(can)
+        });
         let accepting = |it: &Loaded| {
             it.drawn(accept.map_or_else(
                 || it.script.clone(),

@@ -211,7 +211,7 @@ impl SweepRecorder {
             println!("{json}");
             return code;
         }
-        print!("{}", summary::table(summaries, look.colours()));
+        print!("{}", summary::short_table(summaries, look.colours()));
         // The goals are those of generated scenarios. For others they are only on the page.
         if summaries.iter().any(|run| run.scenario == NAME) {
             print!("{}", report::summary(&self.results, &self.coverage()));

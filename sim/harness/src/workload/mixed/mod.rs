@@ -256,6 +256,30 @@ impl Mixed {
         clients.invoke(slot, member, call);
     }
 
+    /// A request that follows a success at once, and its member.
+    fn follow_up(
+        &mut self,
+        slot: usize,
+        done: &Operation,
+        clients: &mut dyn Clients,
+    ) -> Option<(MemberIndex, Call)> {
+        let Slot { compacts_at, observed, .. } = &mut self.slots[slot];
+        if let Some(member) = compacts_at.take() {
+            return Some((
+                member,
+                self.avoid.sanitize(Call::Compact { revision: observed.newest(), physical: false }),
+            ));
+        }
+        // The leader answers these without the log, and may not have applied what another member
+        // has.
+        let (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }) = done.call else {
+            return None;
+        };
+        let calls = [Call::LeaseKeepAlive { id }, Call::LeaseTimeToLive { id, keys: true }];
+        let call = calls.into_iter().nth(clients.stream(slot).below(4) as usize)?;
+        Some((clients.member(done.member.0 + 1), call))
+    }
+
     /// Keeps track of the leases that can be used.
     fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
         let is_missing = |text: &str| Refusal::from_text(text) == Some(Refusal::LeaseNotFound);
@@ -354,11 +378,8 @@ impl Workload for Mixed {
             state.repeats = 0;
             state.has_doubts = matches!(outcome, Outcome::Unknown(_));
         }
-        match state.compacts_at.take().filter(|_| is_ok) {
-            Some(member) => {
-                let call = Call::Compact { revision: state.observed.newest(), physical: false };
-                self.send(slot, member, self.avoid.sanitize(call), clients);
-            }
+        match self.follow_up(slot, operation, clients).filter(|_| is_ok) {
+            Some((member, call)) => self.send(slot, member, call, clients),
             None => self.pace.rest(slot, clients),
         }
     }

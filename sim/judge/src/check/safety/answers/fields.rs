@@ -221,6 +221,12 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
 fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
     let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
+    // etcd's answer does not count a snapshot that it has installed, until another entry follows.
+    let is_of_snapshot = known.log.is_some_and(|log| {
+        let mut installs = log.internals.installs.iter().filter(|it| it.0 == operation.member);
+        installs.any(|&(_, at)| at <= operation.completed && least <= log.written(at))
+    });
+    let least = if is_of_snapshot { 0 } else { least };
     // A member answers a write before it counts its entry as applied.
     let least = least.saturating_sub(1).max(floor.applied_index).max(1);
     require!(

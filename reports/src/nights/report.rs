@@ -254,7 +254,7 @@ impl<'a> Report<'a> {
                     writeln!(text, "\n<details><summary>{title}</summary>\n\n{body}\n</details>");
             }
         } else {
-            // Whoever aims at a patch has asked which of its lines ran.
+            // Whoever gives a patch has asked which of its lines ran.
             text.extend(
                 self.code.filter(|it| !is_brief || it.changed.is_some()).map(code::summary),
             );

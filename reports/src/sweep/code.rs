@@ -57,10 +57,10 @@ pub fn summary(code: &CodeCoverage) -> String {
     );
     match patch(code, &lines) {
         Some((Share { lines: 0, .. }, _)) => {
-            text += "no changed line was found in the server, so no run was aimed at the patch\n";
+            text += "no changed line was found in the server\n";
         }
         Some((Share { executed, lines }, missed)) => {
-            let _ = writeln!(text, "changed lines that ran: {executed} of {lines}");
+            let _ = writeln!(text, "changed and guarded lines that ran: {executed} of {lines}");
             missed.iter().for_each(|it| _ = writeln!(text, "  never ran: {it}"));
         }
         None => {}

@@ -12,7 +12,7 @@ const CORE: [&str; 5] = ["etcdserver", "storage", "mvcc", "wal", "lease"];
 pub struct CodeCoverage {
     /// By full name.
     pub functions: BTreeMap<String, FunctionCoverage>,
-    /// The changed lines that have code, by file, if the sweep was aimed at a patch.
+    /// The lines of a patch that have code, and those to which their conditions lead, by file.
     pub changed: Option<BTreeMap<String, BTreeSet<u32>>>,
     /// The patch's other Go files and `go.mod` files, without tests.
     pub unmatched: BTreeSet<String>,

@@ -44,11 +44,9 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
 
     let hunks = [&ran, &never].map(|it| format!("@@ -{it} +{it} @@\n-old\n+new\n")).concat();
     write(&workdir, "diff", &format!("--- a/server/{file}\n+++ b/server/{file}\n{hunks}"));
-    let missed = format!("ran: 1 of 2\n  never ran: {SERVER}/{file}:{never}\n");
+    let missed = format!("never ran: {SERVER}/{file}:{never}");
     workdir.check(&format!("sweep it --seeds 1..1 --diff diff {world}"), 0, &[&missed]);
-    let aimed = format!("nemesis stall targets=all within={SERVER}/{PUT}");
-    let swept = printed(&workdir, &format!("sweep --seeds 1..2 -j1 --print --diff diff {world}"));
-    assert!(swept.replace('"', "").contains(&aimed), "{swept}");
+
     let same =
         format!("sweep it --seeds 1..1 {world} --base {}", world.rsplit(' ').next().unwrap());
     workdir.check(&same, 0, &["no changed line was found"]);
@@ -161,7 +159,7 @@ fn a_patch_is_blamed_only_for_what_its_base_does_not_show() {
             "{START}put a 1\nput b 1\ndelete b\ncompact physical\nput c 1\nwatch a to=z rev=4 for=1s\ncheck all\n"
         ),
     );
-    let sweep = "sweep --seeds 1..1 --shrink 0s --branches 0% --server etcd=3.5.0";
+    let sweep = "sweep --seeds 1..1 --shrink 0s --server etcd=3.5.0";
     let own = format!("{sweep} it --accept 18089,19179");
     workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known defect 18089"]);
     workdir.check(&format!("{own} --base etcd=3.5"), 1, &["with none of 20 on the base"]);

@@ -2,8 +2,7 @@
 //! nothing.
 //!
 //! A branch crashes a member within a rare disk job, such as the first commit after an installed
-//! snapshot, and ends soon after. Random faults seldom hit so short a window. With a real server,
-//! a branch is aimed at its code instead (`aim`).
+//! snapshot, and ends soon after. Random faults seldom hit so short a window.
 //!
 //! The choice depends on measured CPU time, so two sweeps take different branches. Each branch is a
 //! complete scenario, which replays like any other.
@@ -20,7 +19,6 @@ use detsim_language::fault::{CrashPoint, CrashTrigger, Side};
 use detsim_language::value::{Settings, Value};
 use detsim_record::{DiskTransition, RunRecord, Time, Verdict};
 
-use super::aim::Targets;
 use super::{Drawn, Swarm};
 
 /// How long a run continues after its branch: long enough for the member to start again.
@@ -132,8 +130,7 @@ pub struct Explorer<S: Iterator<Item = u64>> {
     share_per_10k: u32,
     /// By the name of the transition.
     kinds: BTreeMap<String, TransitionKind>,
-    /// The lines of a real server that runs have reached, and that branches are aimed at.
-    pub targets: Targets,
+
     branches: u64,
     /// The CPU time of all finished runs, and of the branches among them.
     cpu_ns: u64,
@@ -144,17 +141,8 @@ impl<S: Iterator<Item = u64>> Explorer<S> {
     /// Spends `share_per_10k` of the CPU time on branches, which must be less than all of it.
     pub fn new(seeds: S, swarm: Swarm, share_per_10k: u32) -> Explorer<S> {
         assert!(share_per_10k < 10_000, "the seeds would never end");
-        let (seeds, (kinds, targets)) = (seeds.peekable(), Default::default());
-        Explorer {
-            seeds,
-            swarm,
-            share_per_10k,
-            kinds,
-            targets,
-            branches: 0,
-            cpu_ns: 0,
-            spent_ns: 0,
-        }
+        let (seeds, kinds) = (seeds.peekable(), BTreeMap::new());
+        Explorer { seeds, swarm, share_per_10k, kinds, branches: 0, cpu_ns: 0, spent_ns: 0 }
     }
 
     /// Takes note of a finished run.
@@ -175,10 +163,7 @@ impl<S: Iterator<Item = u64>> Explorer<S> {
         if spent_ns * 10_000 >= u128::from(self.cpu_ns) * u128::from(self.share_per_10k) {
             return None;
         }
-        if let Some((seed, drawn)) = self.targets.aim(&self.swarm, self.branches + 1) {
-            self.branches += 1;
-            return Some(Trial { seed, drawn, branch: self.branches, transition: None });
-        }
+
         let kinds = self.kinds.values_mut().filter(|kind| !kind.origins.is_empty());
         let kind = kinds.min_by_key(|kind| kind.cpu_ns)?;
         let origin = kind.origins.iter_mut().min_by_key(|origin| origin.price())?;

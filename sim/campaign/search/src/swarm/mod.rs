@@ -5,7 +5,6 @@
 //! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
 //! fit the timeouts. This module runs nothing.
 
-pub mod aim;
 mod compose;
 mod describe;
 pub mod explorer;
@@ -130,8 +129,6 @@ pub struct Swarm {
     pub has_code: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// Those of `LIMITS` that can be lowered in them.
     pub limits: Vec<&'static str>,
-    /// Nemeses that replace any others of their kinds, to aim at some code.
-    pub aimed: Vec<Named>,
 }
 
 impl Swarm {
@@ -148,18 +145,13 @@ impl Swarm {
             takes,
             has_code: Arc::new(|_| true),
             limits: Vec::new(),
-            aimed: Vec::new(),
         }
     }
 
     /// Generates the scenario of a seed, out of the built-in profiles whose turn it is, as far as
     /// the world can run them.
     pub fn draw(&self, seed: u64) -> Drawn {
-        self.draw_variant(seed, &Streams::new(seed))
-    }
-
-    /// A scenario with the profiles of a seed, and with other choices from any streams.
-    fn draw_variant(&self, seed: u64, streams: &Streams) -> Drawn {
+        let streams = &Streams::new(seed);
         let Lineup { turns, members } = lineup::of(seed, self.scale);
         let mut given = ProfileLines { members: names(1..=members), ..ProfileLines::default() };
         let mut profiles = Vec::new();
@@ -365,13 +357,7 @@ impl Swarm {
         let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
-        let aimed = self.aimed.iter().filter(|it| !without.contains(&it.kind.as_str())).cloned();
-        let aimed = Vec::from_iter(
-            aimed
-                .filter(|_| given.has_fault_phase() && stage.phase >= *BUSY.start())
-                .filter_map(fit),
-        );
-        let mut nemeses = join(join(nemeses, &given.nemeses), &aimed);
+        let mut nemeses = join(nemeses, &given.nemeses);
         if without.contains(&"power-loss") {
             nemeses.iter_mut().for_each(without_power_loss);
         }

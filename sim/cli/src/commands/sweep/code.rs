@@ -20,8 +20,8 @@ pub const NAME: &str = "coverage.json";
 /// Options for an etcd binary in the sandbox.
 #[derive(Args, Clone, Debug)]
 pub struct CodeArgs {
-    /// Aim at the lines that this unified diff changes, and list those that never ran. The server
-    /// must be built with the patch. Scenarios that you name run unchanged.
+    /// List the lines that this unified diff changes or guards, and that never ran. The server must
+    /// be built with the patch.
     #[arg(long, value_name = "FILE")]
     pub diff: Option<PathBuf>,
     /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that
@@ -46,8 +46,8 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// `None` unless the server is an etcd in the sandbox. It is an error to aim at another.
-    /// `entered` has the texts for which `has_entered` will be asked.
+    /// `None` unless the server is an etcd in the sandbox. It is an error to give a patch of
+    /// another. `entered` has the texts for which `has_entered` will be asked.
     pub(super) fn new(
         options: &CodeArgs,
         choice: &Choice,
@@ -57,8 +57,8 @@ impl Meter {
         let program = choice.servers().first().map(|it| &it.program);
         let Some(program) = program.filter(|it| is_wanted && !Code::of(it).lines.is_empty()) else {
             let what = "--diff and --base need --world sandbox, and an etcd of Go 1.16 or later";
-            let aims = options.diff.is_some() || options.base.is_some();
-            return if aims { Err(Usage(what.to_owned())) } else { Ok(None) };
+            let has_patch = options.diff.is_some() || options.base.is_some();
+            return if has_patch { Err(Usage(what.to_owned())) } else { Ok(None) };
         };
         let code = Code::of(program);
         let mut unmatched = BTreeSet::new();
@@ -74,14 +74,9 @@ impl Meter {
             at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
                 && entered.iter().any(|end| code.functions[function].name.ends_with(end))
         };
-        let counted =
-            (0..code.lines.len()).filter(is_asked).chain(changed.iter().flatten().copied());
+        let counted = (0..code.lines.len()).filter(is_asked);
         let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(counted)));
         Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
-    }
-
-    pub(super) fn has_patch(&self) -> bool {
-        self.changed.is_some()
     }
 
     pub(super) fn begin_run(&self) -> Arc<RunCoverage> {
@@ -90,7 +85,7 @@ impl Meter {
     }
 
     /// The name of a line's function.
-    pub(super) fn function(&self, line: usize) -> &str {
+    fn function(&self, line: usize) -> &str {
         &self.coverage.code.functions[self.coverage.code.lines[line].function].name
     }
 
@@ -99,11 +94,6 @@ impl Meter {
     pub(super) fn has_entered(&self, lines: &[usize], end: &str) -> Option<bool> {
         let exists = self.coverage.code.functions.iter().any(|it| it.name.ends_with(end));
         exists.then(|| lines.iter().any(|line| self.function(*line).ends_with(end)))
-    }
-
-    /// Whether the patch has changed a line.
-    pub(super) fn is_target(&self, line: usize) -> bool {
-        self.changed.as_ref().is_some_and(|it| it.binary_search(&line).is_ok())
     }
 
     /// What all runs have executed.

@@ -250,8 +250,8 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
         base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
     let tasks = fixed.into_iter().filter(left).map(Task::Given).chain(built_in).chain(tasks);
     let work = |task| {
-        let (swept, record, lines) = sweep_one(&task, suite, command.check_determinism);
-        let counts = observe(&task, &record, &lines, suite, &explorer);
+        let (swept, record) = sweep_one(&task, suite, command.check_determinism);
+        let counts = observe(&task, &record, suite, &explorer);
         let selected = swept.summary.has_failed() || is_json;
         counts.then(|| (swept, selected.then(|| Box::new(record))))
     };
@@ -276,25 +276,11 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
 fn observe(
     task: &Task<'_>,
     record: &RunRecord,
-    lines: &[usize],
     suite: &Suite,
     explorer: &Mutex<Explorer<impl Iterator<Item = u64>>>,
 ) -> bool {
     match task {
-        Task::Generated(trial) => {
-            let mut explorer = lock(explorer);
-            explorer.observe(trial, record);
-            let may_vary = trial.branch == 0 && record.verdict == Verdict::Passed;
-            for meter in suite.meter.iter().filter(|_| suite.branches > 0) {
-                for &line in lines.iter().filter(|line| meter.is_target(**line)) {
-                    explorer.targets.reached(
-                        line,
-                        meter.function(line),
-                        may_vary.then_some(trial.seed),
-                    );
-                }
-            }
-        }
+        Task::Generated(trial) => lock(explorer).observe(trial, record),
         Task::Given(job) => suite.observe(job.scenario, record.verdict),
         Task::BuiltIn(job) => return suite.base.iter().all(|it| it.counts(job.scenario, record)),
     }
@@ -317,13 +303,8 @@ fn in_turns<'a>(
     })
 }
 
-/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated. Also returns its
-/// `RunCoverage::lines`.
-fn sweep_one(
-    task: &Task<'_>,
-    suite: &Suite,
-    check_per_10k: u32,
-) -> (SeedResult, RunRecord, Vec<usize>) {
+/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
+fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
     let generated;
     let (job, branch, (features, profiles), mut script) = match task {
         Task::Given(job) if job.scenario.is_profile() => {
@@ -390,7 +371,7 @@ fn sweep_one(
         };
         swept.subjects = profiles.into_iter().filter_map(reached).collect();
     }
-    (swept, record, lines)
+    (swept, record)
 }
 
 /// Whether a run has reached what a profile exists for. `None` if the world does not show that.

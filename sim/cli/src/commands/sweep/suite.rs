@@ -28,9 +28,6 @@ use crate::commands::shrink::AutoShrinkArgs;
 /// take no time, so a night of them would fill the disk.
 const SKIPS_MAX: u32 = 1_000;
 
-/// The share of the CPU time that is aimed at a patch, of 10,000.
-const AIMED_PER_10K: u32 = 6_000;
-
 /// The options that sweeps and nights have in common.
 #[derive(Args, Clone, Debug)]
 pub struct SuiteArgs {
@@ -56,11 +53,9 @@ pub struct SuiteArgs {
     #[arg(long, value_name = "DEFECTS")]
     pub reproduce: Option<String>,
     /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
-    /// and crashes a member during a rare kind of disk work. With etcd in the sandbox, it stalls
-    /// and crashes members in a function that a patch has changed.
-    /// Default: 0%, or 60% with `--diff` or `--base`.
-    #[arg(long, value_name = "SHARE", value_parser = branch_share)]
-    pub branches: Option<u32>,
+    /// and crashes a member during a rare kind of disk work.
+    #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
+    pub branches: u32,
     #[command(flatten)]
     pub code: CodeArgs,
     #[command(flatten)]
@@ -137,12 +132,11 @@ impl Suite {
             .as_ref()
             .map(|it| Base::new(it, &choice, swarm.accept.as_deref()))
             .transpose()?;
-        let is_aimed = generates && meter.as_ref().is_some_and(Meter::has_patch);
-        let branches = options.branches.unwrap_or(if is_aimed { AIMED_PER_10K } else { 0 });
-        let can_branch = swarm.capabilities.has(Capability::Internals) || is_aimed;
-        if branches > 0 && !(generates && can_branch) {
-            let worlds = "in the loop world, or with --diff or --base in the sandbox";
-            return Err(Usage(format!("--branches needs the scenario `swarm` {worlds}")));
+        let branches = options.branches;
+        if branches > 0 && !(generates && swarm.capabilities.has(Capability::Internals)) {
+            return Err(Usage(
+                "--branches needs the scenario `swarm` in the loop world".to_owned(),
+            ));
         }
         let skips = Mutex::default();
         Ok(Suite {

@@ -30,13 +30,16 @@ func main() {
 	for _, member := range []int{0, 2} {
 		own := client(member)
 		status := must(own.Status(ctx, own.Endpoints()[0]))
-		answer, err := health.NewHealthClient(own.ActiveConnection()).Check(ctx, &health.HealthCheckRequest{})
-		fmt.Printf("learner %t: %v, %v\n", status.IsLearner, answer.GetStatus(), err)
+		checker := health.NewHealthClient(own.ActiveConnection())
+		answer, err := checker.Check(ctx, &health.HealthCheckRequest{})
+		fmt.Printf("learner %t: %v\n%v\n", status.IsLearner, answer.GetStatus(), err)
 	}
 }
 END
 
 shows "$program" "$work/data" <<'END'
-learner false: SERVING, <nil>
-learner true: UNKNOWN, rpc error: code = FailedPrecondition desc = etcdserver: rpc not supported for learner
+learner false: SERVING
+<nil>
+learner true: UNKNOWN
+rpc error: code = FailedPrecondition desc = etcdserver: rpc not supported for learner
 END

@@ -144,7 +144,7 @@ fn the_seed_option_overrides_the_seed_of_a_plan() {
     .unwrap();
     for (named, seed) in [(&[][..], 7), (&["--seed", "3"], 3)] {
         let shown =
-            [("run", format!("plan-{seed}.html")), ("replay", format!("with seed {seed} "))];
+            [("run", format!("plan-{seed}-small.html")), ("replay", format!("with seed {seed} "))];
         for (command, seed) in shown {
             let output = workdir.run(&[&[command, "plan"], named].concat());
             let (printed, stderr) = (text(&output.stdout), text(&output.stderr));

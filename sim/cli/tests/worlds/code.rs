@@ -123,6 +123,7 @@ converge
 fn a_stalled_read_is_overtaken_by_a_write_and_its_place_can_be_named() {
     let (workdir, world) = failed_in_the_sandbox("overtaken-read");
     let record = |sites: &str| {
+        let out = sites.split('=').next().unwrap();
         let load = "workload mixed rate=20/s reads=100% leases=0% invalid=0% compactions=0%";
         write(
             &workdir,
@@ -131,8 +132,8 @@ fn a_stalled_read_is_overtaken_by_a_write_and_its_place_can_be_named() {
                 "{START}stall n1 {sites} longest=50ms\n{load}\nrun 2s\nget x; expect value=1\n"
             ),
         );
-        workdir.check(&format!("run it --seed 1 --shrink 0s --out out {world}"), 7, &[]);
-        RunRecord::from_json(&read(&workdir, "out/it-1.json")).unwrap()
+        workdir.check(&format!("run it --seed 1 --shrink 0s --out {out} {world}"), 7, &[]);
+        RunRecord::from_json(&read(&workdir, &format!("{out}/it-1.json"))).unwrap()
     };
     let run = record("within=\"(*kvServer).Range\"");
     let all = &run.history.operations;

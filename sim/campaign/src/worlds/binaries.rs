@@ -59,7 +59,9 @@ pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
             Ok(server) if !server.version.starts_with(name) => {
                 Err(Usage(format!("--server: {path} is {}, not {name}", server.version)))
             }
-            _ => Ok((name.to_owned(), program.to_owned())),
+            Ok(_) => Ok((name.to_owned(), program.to_owned())),
+            // If a signal has ended it, a second try would outlive this process.
+            Err(error) => Err(Usage(format!("--server: {error}"))),
         },
         _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)
             .map(|program| (name.to_owned(), program))

@@ -6,6 +6,7 @@ pub mod code;
 pub mod correlation;
 pub mod requests;
 pub mod results;
+pub mod situations;
 pub mod swarm;
 
 use std::collections::{BTreeMap, BTreeSet};

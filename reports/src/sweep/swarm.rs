@@ -142,6 +142,10 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "not_drawn": coverage.left_out,
         "line_coverage": results.code.as_ref().map(code::json),
     });
+    let situations = super::situations::counts(&results.runs);
+    if !situations.is_empty() {
+        line["app_situations"] = serde_json::json!(situations);
+    }
     let of_apps = detsim_results::run_summary::app_goals(&results.runs);
     if !of_apps.is_empty() {
         line["app_goals"] = serde_json::json!(of_apps);
@@ -160,6 +164,7 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
     more.push(("seeds until the last new coverage", grouped(results.last_new_coverage() as u64)));
     let own = html! {
+        (super::situations::section(&results.runs))
         (correlation::section(&results.traits))
         @if let Some(lines) = &results.code { (code::section(lines)) }
         section { details {

@@ -34,9 +34,9 @@ impl Excuse {
     /// Whether an unmet expectation may follow from the failure: it is about an application, or
     /// about data that one may have had to write.
     pub fn covers(&self, deviation: &Deviation) -> bool {
-        let Observed::Unmet(kind) = &deviation.event else { return false };
-        self.since <= deviation.at
-            && (!deviation.apps.is_empty() || kind == Rule::ExpectAnswer.name())
+        let is_answer =
+            matches!(&deviation.event, Observed::Unmet(kind) if kind == Rule::ExpectAnswer.name());
+        self.since <= deviation.at && (!deviation.apps.is_empty() || is_answer)
     }
 }
 
@@ -75,7 +75,7 @@ fn is_outlived(history: &History, app: &App, refusal: &Refused, failed: Time) ->
     let file = refusal.what.strip_prefix("provide ").filter(|it| it.starts_with('/'));
     let words = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
     let is_later = |at: Time| refusal.at < at && at <= failed;
-    let mut calls = history.operations.iter().filter(|it| app.clients.contains(&it.client));
+    let mut calls = history.calls_of(app);
     let has_worked = calls.any(|it| is_later(it.invoked) && it.reply().is_some())
         || app
             .claims

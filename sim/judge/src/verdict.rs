@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy, Rule,
-    RunRecord, Time, Verdict, diagnosis,
+    Activity, CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
+    Rule, RunRecord, Time, Verdict, diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
@@ -55,6 +55,8 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let observed = run.execution.deviations.iter().filter(counts).map(finding);
     let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
+    let warnings = take_warnings(&mut run);
+    run.situations = check::situations(&run.history, &run.internals);
     let of_ending = findings_of_ending(&run, excuse.is_some());
     run.findings.extend(of_ending);
     (run.verdict, run.reason) = verdict_before_findings(&run, excuse);
@@ -73,7 +75,21 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     }
     run.remarks.extend(run.checks.iter().flat_map(|report| report.remarks.iter().cloned()));
     run.remarks.extend(refusals::remark(&run));
+    run.remarks.splice(..0, warnings);
     run
+}
+
+/// Takes the findings that are only warned of out of a run. Returns a remark for each rule.
+fn take_warnings(run: &mut RunRecord) -> Vec<String> {
+    let is_warning = |it: &mut Finding| {
+        it.checker == Checker::App.name() && run.policy.warned.contains(&it.rule)
+    };
+    let mut first = BTreeMap::new();
+    for finding in run.findings.extract_if(.., is_warning) {
+        first.entry(finding.signature()).or_insert(finding.explanation);
+    }
+    run.warnings = first.keys().cloned().collect();
+    first.iter().map(|(rule, what)| format!("with the warning {rule}: {what}")).collect()
 }
 
 /// Runs the script's checkers. Exits and the claims of applications are checked in every run.
@@ -148,6 +164,15 @@ fn finding(deviation: &Deviation) -> Finding {
         Observed::StillRunning(member) => (Rule::DoesNotStop, vec![*member]),
         Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![*member]),
         Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![*member]),
+        Observed::NotResumed(activity) => {
+            let rule = match activity {
+                Activity::Registered => Rule::NotRegistered,
+                Activity::Renewing => Rule::NotRenewing,
+                Activity::Watching => Rule::NotWatching,
+                Activity::Calling => Rule::NotCalling,
+            };
+            (rule, deviation.apps.clone())
+        }
         Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
         Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
     };

@@ -465,6 +465,14 @@ pub enum Expect {
     Log { targets: Targets, text: String, within: Option<Duration> },
     /// The members' logs stay free of this text for this long.
     NoLog { targets: Targets, text: String, lasts: Option<Duration> },
+    /// After the last fault, all but `except` of the applications do something again, with keys
+    /// that have this prefix.
+    Resumes {
+        targets: Targets,
+        activity: detsim_record::Activity,
+        prefix: Option<String>,
+        except: Option<u64>,
+    },
     /// The running members agree on a leader, which is one of these.
     Leader { among: Targets, within: Option<Duration> },
     /// These members know no leader.

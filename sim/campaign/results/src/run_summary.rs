@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command;
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Obligations, RunRecord, ServerBinary, Verdict};
+use detsim_record::{Obligations, RunRecord, ServerBinary, Situation, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +64,12 @@ pub struct RunSummary {
     /// What the assertions of its applications ask of some run, and whether this one has done it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub app_goals: BTreeMap<String, bool>,
+    /// What its applications have met; `None` if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub situations: Option<Vec<Situation>>,
+    /// The rules that it was warned of.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Hash of all events, in deterministic worlds.
     pub trace_hash: Option<u64>,
     /// Simulated time that passed.
@@ -196,6 +202,8 @@ impl RunSummary {
             also,
             remarks: run.remarks.clone(),
             app_goals: goals.map(|(goal, is_reached)| (goal.to_owned(), is_reached)).collect(),
+            situations: (!run.history.apps.is_empty()).then(|| run.situations.clone()),
+            warnings: run.warnings.clone(),
             trace_hash: run.trace_hash,
             simulated_ns: run.simulated_ns,
             cpu_ns: run.cpu_ns,
@@ -352,6 +360,8 @@ struct Line<'a> {
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     remarks: &'a [String],
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    warnings: &'a [String],
     /// The replay command, for failed runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<&'a str>,
@@ -382,6 +392,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         obligations: run.obligations(),
         not_checked: &run.not_checked,
         remarks: &run.remarks,
+        warnings: &run.warnings,
         command: (run.verdict > Verdict::Accepted).then_some(command),
     };
     serde_json::to_string(&line).expect("a line is plain data")

@@ -2,6 +2,7 @@
 //!
 //! Long because it has the table of all worlds, beside the choice among them.
 
+mod apps;
 mod binaries;
 
 use std::borrow::Cow;
@@ -616,7 +617,8 @@ impl Choice {
             Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
             Form::Choices(template) => template.of_seed(seed),
             Form::Profile(profile) => {
-                self.of(&scenario.name).swarm()?.draw_around(profile, seed).script
+                let own = self.of(&scenario.name);
+                own.draw_around(&own.swarm()?, profile, seed).script
             }
         };
         Ok(Cow::Owned(scenario.drawn(script)))

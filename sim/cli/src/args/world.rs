@@ -48,12 +48,17 @@ impl WorldArgs {
 
     /// [`Choice::of_each`], with its warnings printed.
     pub(crate) fn choose_each(&self, all: &[Loaded], generates: bool) -> Result<Choice, Usage> {
-        Choice::of_each(all, generates, &self.options()?).inspect(warn)
+        let choice = Choice::of_each(all, generates, &self.options()?).inspect(warn)?;
+        all.iter().try_for_each(|it| choice.require_programs(it))?;
+        Ok(choice)
     }
 
     /// [`Named::find`], with its warnings printed.
     pub(crate) fn find_run(&self, name: &str, seed: Option<u64>) -> Result<Named, Usage> {
-        Named::find(name, seed, &self.options()?).inspect(|named| warn(&named.choice))
+        let named =
+            Named::find(name, seed, &self.options()?).inspect(|named| warn(&named.choice))?;
+        named.choice.require_programs(&named.loaded)?;
+        Ok(named)
     }
 }
 

@@ -2,6 +2,7 @@
 //! application's calls to etcd are read by [`crate::tap`].
 
 mod claims;
+mod failed_tests;
 mod json;
 mod log_tail;
 mod output;

@@ -153,11 +153,14 @@ impl Output {
         self.log.of_last_process().any(|(_, line)| line.contains(text))
     }
 
-    /// Why the last process has ended, as far as it has said: the panic of a Go or Rust program,
-    /// or else its last line.
+    /// Why the last process has ended, as far as it has said: its failed tests, its panic or
+    /// exception, or else its last line.
     pub fn last_words(&self) -> String {
         let lines = self.log.of_last_process().map(|(_, line)| line.as_str());
         let lines: Vec<&str> = lines.filter(|line| !line.starts_with(OURS)).collect();
+        if let Some(tests) = super::failed_tests::summary(&lines) {
+            return cut(&tests, LINE_CHARS_MAX);
+        }
         let of_go =
             lines.iter().find(|it| it.starts_with("panic: ") || it.starts_with("fatal error: "));
         let of_rust = lines.windows(2).find(|it| it[0].contains(" panicked at ")).map(|it| &it[1]);

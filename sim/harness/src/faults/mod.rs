@@ -2,6 +2,7 @@
 //! ([`Injection`]), and how the fault is drawn, healed and shrunk ([`Kind`]). `docs/extending.md`
 //! walks through one.
 
+pub mod application;
 mod certificate;
 mod clock;
 mod connection;
@@ -51,6 +52,7 @@ const ALL: &[Kind] = &[
     restart::KIND,
     request::KIND,
     follow_up::KIND,
+    application::KIND,
 ];
 
 /// How an action is performed. The runner writes the resolved targets back into the action.

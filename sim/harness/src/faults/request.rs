@@ -180,7 +180,8 @@ fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<Membe
     view.lost.first().or(drawn.first()).copied()
 }
 
-fn sent_to(via: Option<Target>, request: Request) -> Action {
+/// A request to this member, if one is named.
+pub fn sent_to(via: Option<Target>, request: Request) -> Action {
     Action::Ask(Box::new(Operation { request, via, timeout: None, expect: Vec::new() }))
 }
 

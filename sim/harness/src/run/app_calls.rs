@@ -62,6 +62,9 @@ pub fn app_event(
         && !runner.cluster[*member].is_app()
     {
         note_reconfiguring(runner, call);
+        if let Some(host) = host {
+            runner.schedule.called(host, call, runner.world.now());
+        }
     }
     let (index, now) = (app_index(runner, host), runner.world.now());
     let (history, AppCalls { open, to_apps, idle }) = (&mut runner.history, &mut runner.app_calls);

@@ -252,7 +252,7 @@ fn sized(value: &str, size: u64) -> Blob {
 }
 
 /// The extent's exclusive end, as etcd's `range_end`.
-fn range_end(key: &str, extent: &Extent) -> Blob {
+pub fn range_end(key: &str, extent: &Extent) -> Blob {
     match extent {
         Extent::Key => Blob::default(),
         Extent::To(end) => Blob::text(end),

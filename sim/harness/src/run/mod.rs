@@ -45,7 +45,7 @@ use crate::world::World;
 
 pub use answers::hints::HINTS;
 pub use detsim_judge::Check;
-pub use options::{CpuCosts, OPTIONS, Options, Wire};
+pub use options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
 pub use plan::{is_plan, stopped_at};
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
@@ -55,6 +55,7 @@ pub use crate::faults::{faults_of, is_unshrinkable};
 
 /// The types that another crate needs to define a nemesis.
 pub mod nemesis {
+    pub use crate::faults::application::kind_of_call;
     pub use crate::faults::nemesis::feasibility::feasible;
     pub use crate::faults::nemesis::view::View;
     pub use crate::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS};

@@ -26,6 +26,20 @@ pub enum Wire {
     Bytes,
 }
 
+/// The values of `option warn=`.
+const WARNINGS: &[&str] = &[
+    "none",
+    "watch-gap",
+    "paused-holder",
+    "not-registered",
+    "not-renewing",
+    "not-watching",
+    "not-calling",
+];
+
+/// The rules of `app` that find what may be intended.
+pub const WARNABLE: &[&str] = WARNINGS.split_at(1).1;
+
 /// The options that scripts can set.
 pub const OPTIONS: &[Parameter] = &[
     Parameter {
@@ -279,6 +293,13 @@ pub const OPTIONS: &[Parameter] = &[
                   see `detsim list exemptions`",
     },
     Parameter {
+        name: "warn",
+        kind: ValueType::Words(WARNINGS),
+        default: "",
+        meaning: "rules of the checker `app` that only give a warning, because what they find may \
+                  be intended. If unset, that is `watch-gap`",
+    },
+    Parameter {
         name: "reproduce",
         kind: ValueType::Text,
         default: "",
@@ -490,6 +511,14 @@ impl Options {
     /// Whether members are asked for all kinds of state, after restarts and in `converge`.
     pub fn audits(&self) -> bool {
         self.settings.has("audit")
+    }
+
+    /// The rules of `app` that do not fail the run.
+    pub fn warned(&self) -> Vec<String> {
+        match self.settings.words("warn") {
+            [] => vec![detsim_record::Rule::WatchGap.name().to_owned()],
+            words => words.to_vec(),
+        }
     }
 
     /// Whether real servers use mutual TLS.

@@ -13,6 +13,7 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
         withheld: options.withheld().iter().map(|it| it.name().to_owned()).collect(),
         accepted: options.accepted().map(str::to_owned).collect(),
         reproduced: options.reproduced().map(str::to_owned).collect(),
+        warned: options.warned(),
         ..Policy::default()
     };
     for (position, step) in script.steps().iter().enumerate() {

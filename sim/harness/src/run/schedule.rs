@@ -14,7 +14,7 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::statements::members_of;
 use detsim_language::value::{Settings, Value};
-use detsim_record::Time;
+use detsim_record::{Call, MemberIndex, Time};
 
 use super::actions::act;
 use super::detached::{is_changing, missed};
@@ -23,6 +23,7 @@ use super::registry::Registry;
 use super::runner::Runner;
 use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
+use crate::faults::application::{Caller, awaited, kind_of_call};
 use crate::faults::injection_of;
 use crate::faults::nemesis::view::{View, timing};
 use crate::faults::nemesis::{DrawFault, draw_fault};
@@ -53,6 +54,8 @@ enum Pending {
     Timed(Action),
     /// A nemesis begins a fault.
     Begin(usize),
+    /// The call that a nemesis has waited for was made by the application on this host.
+    Called(usize, MemberIndex),
     /// A part of a fault of this nemesis.
     Part(usize, Action),
 }
@@ -61,6 +64,8 @@ enum Pending {
 struct Running {
     given: Statement,
     has_struck: bool,
+    /// Its next fault is due, and waits for an application's call.
+    is_waiting: bool,
     name: &'static str,
     /// How it draws its faults, unless it is built in.
     own: Option<DrawFault>,
@@ -72,6 +77,21 @@ impl Schedule {
     /// When the next action is due.
     pub fn next_at(&self) -> Time {
         self.pending.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at)
+    }
+
+    /// Notes an application's call, which is still on its way to the member.
+    pub fn called(&mut self, host: MemberIndex, call: &Call, now: Time) {
+        // Some calls are let through, or the second of a sequence would never be hit.
+        let woken = self.nemeses.iter_mut().position(|it| {
+            it.is_waiting
+                && awaited(&it.settings).iter().any(|it| it == kind_of_call(call))
+                && it.stream.below(3) > 0
+        });
+        if let Some(index) = woken {
+            self.nemeses[index].is_waiting = false;
+            // In a replay, an `at` line for this very instant might come before the call.
+            self.push(now.after(Duration::from_nanos(1)), Pending::Called(index, host));
+        }
     }
 
     fn push(&mut self, at: Time, pending: Pending) {
@@ -123,6 +143,7 @@ pub fn run_for(
                     settings: settings.with_defaults(entry.parameters),
                     stream: runner.streams.stream(&format!("nemesis/{}/{kind}", earlier + index)),
                     has_struck: false,
+                    is_waiting: false,
                     given,
                 });
                 schedule.push_begin(index, began);
@@ -165,7 +186,11 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
                 let is_done = do_fault(runner, at, &action, given)?;
                 runner.schedule.nemeses[nemesis].has_struck |= is_done;
             }
-            Pending::Begin(index) => begin_fault(runner, at, index),
+            Pending::Begin(index) => match &mut runner.schedule.nemeses[index] {
+                it if it.own.is_none() && !awaited(&it.settings).is_empty() => it.is_waiting = true,
+                _ => begin_fault(runner, at, index, None),
+            },
+            Pending::Called(index, host) => begin_fault(runner, at, index, Some(host)),
         }
     }
     Ok(())
@@ -200,8 +225,8 @@ fn do_fault(
     Ok(true)
 }
 
-fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize) {
-    let view = view(runner);
+fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<MemberIndex>) {
+    let view = view(runner, caller);
     let nemesis = &mut runner.schedule.nemeses[index];
     // The steps of a membership change need their time, and are no fault to be ended.
     let must_end = !runner.schedule.is_heal_next && nemesis.name != "membership";
@@ -230,25 +255,27 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize) {
     runner.schedule.push_begin(index, last);
 }
 
-/// The cluster state visible to a nemesis.
-fn view(runner: &mut Runner<'_>) -> View {
+/// The cluster state visible to a nemesis. One that has waited for a call sees only its `caller`.
+fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let leader = runner.control().leader();
     runner.control().note_joined();
     let cluster = &runner.cluster;
     let is_client = |end| !matches!(end, End::Member(host) if !runner.cluster[host].is_app());
     let is_clients = |(from, to): (End, End)| is_client(from) || is_client(to);
     let inside = cluster.select(Member::is_in_configuration);
+    let apps = Vec::from_iter(cluster.apps().into_iter().filter(|host| cluster.is_healthy(*host)));
+    let is_free = |host| {
+        cluster.faults.impaired_links().all(|(from, to)| ![from, to].contains(&End::Member(host)))
+    };
+    let callers =
+        apps.iter().copied().filter(|host| is_free(*host) && caller.is_none_or(|it| it == *host));
     View {
         names: runner.cluster.members.iter().map(|member| member.name.clone()).collect(),
         members: inside.len(),
         healthy: inside.into_iter().filter(|index| runner.cluster.is_healthy(*index)).collect(),
         leader,
-        apps: runner
-            .cluster
-            .apps()
-            .into_iter()
-            .filter(|host| runner.cluster.is_healthy(*host))
-            .collect(),
+        callers: callers.filter_map(|host| Caller::of(&runner.history, host)).collect(),
+        apps,
         has_cuts: !runner.cluster.faults.impaired_links().all(is_clients),
         has_client_cuts: runner.cluster.faults.impaired_links().any(is_clients),
         voters: cluster.select(|member| member.is_voter()).len(),

@@ -48,6 +48,8 @@ pub use detsim_record::Exemption;
 pub use health::Health;
 pub use liveness::availability;
 pub use liveness::exits;
+pub use safety::apps::activity;
+pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
 pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;

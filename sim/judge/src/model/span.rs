@@ -27,6 +27,12 @@ impl<'a> Span<'a> {
         }
     }
 
+    /// Its least key.
+    pub fn start(self) -> &'a Blob {
+        let (Span::One(start) | Span::From(start) | Span::Between(start, _)) = self;
+        start
+    }
+
     /// Whether the span contains the key.
     pub fn holds(self, key: &Blob) -> bool {
         match self {

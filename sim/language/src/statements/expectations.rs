@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use detsim_record::Activity;
+
 use super::names::{MEMBER, ONE, TARGETS};
 use crate::ast::{Expect, Target, Targets};
 use crate::budget::{Budget, Limit, MAX, RequestClass};
@@ -58,6 +60,11 @@ syntax! {
 
     "expect n1 running for=5s": "the process must keep running for this long"
     Expect::Running { targets, lasts } = [{targets: TARGETS} "running" {lasts: FOR}];
+
+    "expect n1 watching prefix=\"/jobs/\"": "after faults, an application must be doing this again"
+    Expect::Resumes { targets, activity, prefix, except } =
+        [{targets: TARGETS} {activity: OneOf("an application's activity", &Activity::WORDS)}
+        {prefix: Opt(Set("prefix", QUOTED))} {except: Opt(Set("except", NUMBER))}];
 
     "expect all ready" or "assert": "the members must serve clients"
     Expect::Ready { targets, within } = [{targets: TARGETS} "ready" {within: WITHIN}];

@@ -11,7 +11,9 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let detail = match finding.known_rule() {
         Some(Rule::ReplicaDivergence) => onset(&run.internals, finding).map(str::to_owned),
         Some(Rule::NotAllowed) => request(&run.history, finding).map(str::to_owned),
-        Some(Rule::AppTwoHolders) => held(&run.history, finding),
+        Some(Rule::AppTwoHolders | Rule::AppTwoLiveHolders | Rule::PausedHolder) => {
+            held(&run.history, finding)
+        }
         _ if finding.is_assertion() => finding.assertion.clone(),
         _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
     };
@@ -68,15 +70,16 @@ pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a Pr
     history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
-/// A message's plain words and source files. Names, numbers and folders differ between runs, builds
-/// or machines.
+/// A message's plain words, tests and source files. Other names, numbers and folders differ between
+/// runs, builds or machines.
 fn shape(message: &str) -> String {
     let words = message.split(|it: char| it.is_whitespace() || ",:;()[]\"".contains(it));
     let plain = words.filter_map(|word| {
         if word.ends_with(".rs") {
             return word.rsplit('/').next();
         }
-        (!word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word)
+        let is_test = word.starts_with("Test") || word.starts_with("test_");
+        (is_test || !word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word)
     });
     plain.collect::<Vec<_>>().join(" ")
 }

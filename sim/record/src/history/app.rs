@@ -2,6 +2,7 @@
 //! acquisitions that they print ("claims").
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,41 @@ pub struct App {
     /// If it is a sidecar, the programs that it has executed, in order. It is the first of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<ScriptCommand>,
+}
+
+/// Something that an application keeps doing, and must take up again after faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Activity {
+    /// It has a key on a lease that it renews.
+    Registered,
+    /// It renews a lease, or is granted new ones.
+    Renewing,
+    /// It has a watch that can deliver events.
+    Watching,
+    /// Its reads or writes of keys succeed.
+    Calling,
+}
+
+impl Activity {
+    /// Their words in the scenario language.
+    pub const WORDS: [(&'static str, Activity); 4] = [
+        ("registered", Activity::Registered),
+        ("renewing", Activity::Renewing),
+        ("watching", Activity::Watching),
+        ("calling", Activity::Calling),
+    ];
+
+    /// What an application does, with keys that have a prefix: `watch "/jobs/"`.
+    pub fn describe(self, prefix: Option<&str>) -> String {
+        let keys = prefix.map_or("a key".to_owned(), |it| format!("{it:?}"));
+        match self {
+            Activity::Registered => format!("hold {keys} with a lease"),
+            Activity::Renewing => "renew a lease".to_owned(),
+            Activity::Watching => format!("watch {keys}"),
+            Activity::Calling => "read or write".to_owned(),
+        }
+    }
 }
 
 /// A program that a sidecar has executed.
@@ -245,6 +281,39 @@ impl History {
             Some(None) => format!("app/{}", client.0),
             Some(Some(host)) => format!("{}/{}", self.members[host.0].0, client.0),
         }
+    }
+
+    /// An application's calls to the members, in the order of their invocations.
+    pub fn calls_of<'a>(
+        &'a self,
+        app: &'a App,
+    ) -> impl DoubleEndedIterator<Item = &'a Operation> + Clone {
+        self.operations.iter().filter(|it| app.clients.contains(&it.client))
+    }
+
+    /// The TTL that an application was last granted by a time, or with which it last renewed a lease.
+    pub fn ttl_of(&self, app: &App, at: Time) -> Option<Duration> {
+        self.calls_of(app)
+            .rev()
+            .filter(|it| it.completed <= at)
+            .find_map(Operation::renewal)
+            .map(|it| it.1)
+    }
+
+    /// Whether an application has tested nothing, because no member and no other application has
+    /// answered it or called it. A sidecar may work on files alone.
+    pub fn is_unconnected(&self, app: &App) -> bool {
+        let is_called = self.apps.iter().flat_map(|it| &it.callees).any(|it| Some(*it) == app.host);
+        let is_watching = self
+            .watched
+            .iter()
+            .any(|it| app.clients.contains(&self.operations[it.op.0 as usize].client));
+        app.unread.is_none()
+            && app.commands.is_empty()
+            && app.callees.is_empty()
+            && !is_called
+            && !is_watching
+            && self.calls_of(app).all(|it| it.reply().is_none())
     }
 
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.

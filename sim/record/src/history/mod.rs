@@ -5,6 +5,7 @@ mod facts;
 mod load;
 mod nemesis_event;
 mod process;
+mod situation;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +17,8 @@ pub use self::facts::*;
 pub use self::load::{HostUsage, LinkUsage, Load, Usage};
 pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
-use super::{Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
+pub use self::situation::Situation;
+use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
 use crate::Imported;
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
@@ -96,6 +98,16 @@ impl Operation {
     /// Whether it completed before another was invoked (Herlihy and Wing 1990, section 2.2).
     pub fn precedes(&self, other: &Operation) -> bool {
         self.completion() < other.invocation()
+    }
+
+    /// The lease that it has granted or renewed, and the TTL.
+    pub fn renewal(&self) -> Option<(i64, Duration)> {
+        let (Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s }) =
+            self.reply()?.body
+        else {
+            return None;
+        };
+        (ttl_s > 0).then(|| (id, Duration::from_secs(ttl_s.unsigned_abs())))
     }
 
     /// Its reply, if it has succeeded.

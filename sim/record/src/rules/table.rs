@@ -862,6 +862,21 @@ rules! {
     Unreachable "app" / "unreachable", Safety, User;
     => "An assertion of the application was violated{after}: {why}"
 
+    /// An application resumes a broken watch at a revision that leaves out a change, and never
+    /// reads that key.
+    SkippedEvents "app" / "skipped-events", Safety, User;
+    => "The application missed a change{after}: {why}"
+
+    /// An application claims a resource that it has lost during a long pause, and gives it up soon
+    /// afterwards. No client can prevent that: only a fencing token makes it harmless.
+    PausedHolder "app" / "paused-holder", Safety, User;
+    => "A paused application held a resource too long{after}: {why}"
+
+    /// An application replaces a broken watch with one that begins later, and never reads those
+    /// keys. It would miss any change in between.
+    WatchGap "app" / "watch-gap", Safety, User;
+    => "The application can miss changes{after}: {why}"
+
     /// An application fails, and the scenario does not expect that.
     AppExit "app" / "exit", Crash, User;
     => "The application failed{after}: {why}"
@@ -871,6 +886,16 @@ rules! {
     /// A process still runs when the time for a graceful stop has passed.
     DoesNotStop "process" / "does-not-stop", Liveness, Cluster("9.2");
     => "A graceful shutdown hung{after}: {why}"
+
+    /// After the faults, an application does not have its key on a live lease again.
+    NotRegistered "app" / "not-registered", Liveness, User;
+    /// After the faults, an application renews no lease again.
+    NotRenewing "app" / "not-renewing", Liveness, User;
+    /// After the faults, an application does not have a working watch again.
+    NotWatching "app" / "not-watching", Liveness, User;
+    /// After the faults, no read or write of an application succeeds again.
+    NotCalling "app" / "not-calling", Liveness, User;
+    => "The application did not recover{after}: {why}"
 
     /// The cluster does not recover in time, although a quorum is intact and connected.
     Stuck "converge" / "stuck", Liveness, Raft("section 2");

@@ -23,6 +23,9 @@ pub struct Policy {
     pub accepted: Vec<String>,
     /// The known defects in `option reproduce=`.
     pub reproduced: Vec<String>,
+    /// The rules of the checker `app` in `option warn=`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warned: Vec<String>,
 }
 
 impl Policy {
@@ -131,6 +134,8 @@ pub enum Observed {
     ServedFromDamagedLog(MemberIndex),
     /// A restore was killed, and the next one failed for a reason other than leftover files.
     RestoreFailedAgain(MemberIndex),
+    /// Applications did not take something up again after the faults.
+    NotResumed(crate::Activity),
     /// A test on turmoil or madsim panicked or returned an error.
     ApplicationFailed,
     /// Such a test had not returned when the script ended.

@@ -131,6 +131,12 @@ pub struct RunRecord {
     /// Parts of a passing scenario that had no effect, such as a `nemesis kill` that never fired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The rules that were violated, but are only warned of. Each has a remark.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// What its applications have met.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub situations: Vec<crate::Situation>,
     /// Hash of all events; `None` in nondeterministic worlds.
     pub trace_hash: Option<u64>,
     /// Simulated time that passed, in nanoseconds.
@@ -262,6 +268,8 @@ impl RunRecord {
             is_shrunk: false,
             reason: String::new(),
             remarks: Vec::new(),
+            warnings: Vec::new(),
+            situations: Vec::new(),
             trace_hash: None,
             simulated_ns: 0,
             cpu_ns: 0,

@@ -118,7 +118,11 @@ impl Inputs {
     }
 
     /// Fails if an application's program or one of its files is missing on this machine.
-    pub(crate) fn check(&self, program: &Program) -> Result<(), WorldError> {
+    ///
+    /// # Errors
+    ///
+    /// With the name of what is missing.
+    pub fn check(&self, program: &Program) -> Result<(), WorldError> {
         if self.only.is_some() { Ok(()) } else { app::locate(program).map(drop) }
     }
 }

@@ -16,11 +16,14 @@ use detsim_language::{Script, parse, refuse_idle};
 /// the revision at which a restored cluster continues. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
 /// Each kind of fault may add settings of its own.
-const KEPT: [&str; 11] = [
+const KEPT: [&str; 14] = [
     NO_COMPACTIONS,
     "cmd=",
     "files=",
     "restart=",
+    "cpus=",
+    "except=",
+    "warn=",
     "planted=",
     "reproduce=",
     "recovery=",

@@ -71,6 +71,8 @@ pub trait Judge {
 pub struct Cause {
     loss: Loss,
     unmet: Option<Unmet>,
+    /// An application has not recovered from some fault. Without one, it would only lack its input.
+    is_lapse_after_fault: bool,
     vocabulary: Vocabulary,
 }
 
@@ -78,7 +80,15 @@ impl Cause {
     /// The circumstances of a run's failure.
     pub fn of(record: &RunRecord, vocabulary: Vocabulary) -> Cause {
         let plan = plan_of(record, vocabulary);
-        Cause { loss: Loss::of(record, &plan), unmet: Unmet::of(record, &plan), vocabulary }
+        let is_lapse_after_fault = record.verdict == Verdict::Liveness
+            && !record.situations.is_empty()
+            && record.primary().is_some_and(|it| it.checker == "app");
+        Cause {
+            loss: Loss::of(record, &plan),
+            is_lapse_after_fault,
+            unmet: Unmet::of(record, &plan),
+            vocabulary,
+        }
     }
 
     /// How much of the acknowledged data the faults have destroyed.
@@ -91,6 +101,7 @@ impl Cause {
         let other = Cause::of(record, self.vocabulary);
         let mut unmet = self.unmet.iter();
         other.loss <= self.loss
+            && other.is_lapse_after_fault >= self.is_lapse_after_fault
             && unmet.all(|unmet| other.unmet.as_ref().is_some_and(|it| unmet.is_kept_by(it)))
     }
 }

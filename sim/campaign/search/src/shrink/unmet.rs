@@ -67,6 +67,7 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
         Statement::Expect(
             Expect::Running { .. }
             | Expect::Ready { .. }
+            | Expect::Resumes { .. }
             | Expect::NoLog { .. }
             | Expect::SameData { .. }
             | Expect::SameCluster { .. }

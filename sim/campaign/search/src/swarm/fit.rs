@@ -99,7 +99,7 @@ impl Swarm {
             }
             why.into_iter().for_each(|why| all.entry(why).or_default().push(name.clone()));
         }
-        for entry in VOCABULARY.nemeses {
+        for entry in VOCABULARY.nemeses.iter().filter(|it| !it.needs.contains(&Capability::Apps)) {
             if let Err(why) = self.require(entry.needs.iter().copied()) {
                 all.entry(why).or_default().push(format!("nemesis {}", entry.name));
             }

@@ -5,6 +5,7 @@
 //! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
 //! fit the timeouts. This module runs nothing.
 
+pub mod apps;
 mod compose;
 mod describe;
 pub mod explorer;
@@ -350,8 +351,13 @@ impl Swarm {
             without.contains(&entry.name)
                 || entry.name == "reconfigure" && has_old_flags(&given.flags)
         };
-        let (all, path) =
-            (VOCABULARY.nemeses.iter().filter(|it| !is_left_out(it)), "swarm/nemesis");
+        let (all, path) = (
+            VOCABULARY
+                .nemeses
+                .iter()
+                .filter(|it| !is_left_out(it) && !it.needs.contains(&Capability::Apps)),
+            "swarm/nemesis",
+        );
         let count = beside(&given.nemeses, &NEMESES, "nemeses");
         let fit = |nemesis| self.fit_stage(nemesis, stage);
         let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use detsim_harness::run::VOCABULARY;
@@ -20,6 +21,7 @@ use detsim_language::choices::Template;
 use detsim_language::value::{Value, meant};
 use detsim_language::{Problem, Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
+use super::apps::Baseline;
 use super::goals::GOALS;
 use super::lineup::Turn;
 use super::names;
@@ -89,6 +91,10 @@ pub struct SwarmProfile {
     /// The nemeses, the kinds of parts and the built-in profiles that must not be added to it.
     pub(super) without: Vec<&'static str>,
 
+    /// If it has applications: what they do without faults, once that is known.
+    pub baseline: Option<OnceLock<Baseline>>,
+    /// Some seeds restore the cluster under its applications.
+    pub(super) restores: bool,
     /// No seed lowers etcd's limits for it.
     pub(super) keeps_limits: bool,
     /// Its share of the seeds, among the parts of its kind.
@@ -115,7 +121,9 @@ pub(super) struct ProfileLines {
     pub preload: Option<Statement>,
     /// The statements of a start and a procedure.
     pub procedure: Vec<Statement>,
-    /// Requests that are made before any workload or fault.
+    /// The applications that faults are aimed at.
+    pub apps: Vec<Statement>,
+    /// Requests that are made before any workload or fault, and whatever else prepares applications.
     pub requests: Vec<Statement>,
     pub workloads: Vec<Named>,
     pub nemeses: Vec<Named>,
@@ -163,6 +171,8 @@ impl SwarmProfile {
             subject: Subject::default(),
             part: None,
             keeps_limits: false,
+            baseline: None,
+            restores: false,
             sizes: template.sizes(),
             template,
             without,
@@ -181,7 +191,13 @@ impl SwarmProfile {
             for (name, value) in given.settings().filter(|it| it.0 == "client-timeout") {
                 profile.flags.entry(name.clone()).or_default().insert(value.to_string());
             }
+            if !given.apps.is_empty() {
+                profile.baseline = Some(OnceLock::new());
+            }
             profile.nemeses.extend(given.nemeses.into_iter().map(|it| it.kind));
+        }
+        if profile.restores && profile.baseline.is_none() {
+            return Err(invalid(file, line, "`restore` needs an `app` before the fault phase"));
         }
         Ok(profile)
     }
@@ -229,6 +245,7 @@ impl SwarmProfile {
                 }
             }
             Some(("enters", end)) if !end.is_empty() => self.subject.enters = Some(end.to_owned()),
+            None if setting == "restore" => self.restores = true,
             None if setting == "real-limits" => self.keeps_limits = true,
             // `built_in` has read it.
             Some(("scale", "long" | "short")) => {}
@@ -237,7 +254,7 @@ impl SwarmProfile {
                 self.part = meant(&PARTS, known("part", part, PARTS.iter().map(|it| it.0))?)
             }
             _ => Err(format!(
-                "expected goal=, enters=, without=, part=, turns=, scale= or real-limits, \
+                "expected goal=, enters=, without=, part=, turns=, scale=, restore or real-limits, \
                  found `{setting}`"
             ))?,
         }
@@ -368,9 +385,22 @@ impl ProfileLines {
             Statement::Workload(named) => self.workloads.push(named),
             Statement::Nemesis(named) => self.nemeses.push(named),
             Statement::Run(time) => self.faults = Some(time),
+            Statement::App { .. } => self.apps.push(statement),
+            _ if !self.apps.is_empty() && !ends_faults(&statement) => self.requests.push(statement),
             other => self.acts.push(other),
         }
     }
+}
+
+/// Whether a statement can only be meant for the time after the fault phase.
+fn ends_faults(statement: &Statement) -> bool {
+    matches!(
+        statement,
+        Statement::Do(Action::Heal(None))
+            | Statement::Settle
+            | Statement::Converge { .. }
+            | Statement::Check { .. }
+    )
 }
 
 /// Rejects statements that conflict with generated ones, or that can never take effect.
@@ -392,7 +422,11 @@ fn validate(
             Statement::Member { name, .. } if names(1..=99).contains(name) => {
                 "the sweep uses names like this for its spare hosts: choose another name"
             }
-            Statement::Do(Action::Start(_)) if !given.is_set_up() && given.procedure.is_empty() => {
+            Statement::Do(Action::Start(start))
+                if !given.is_set_up()
+                    && given.procedure.is_empty()
+                    && (given.apps.is_empty() || start.targets.contains(&Target::All)) =>
+            {
                 "the sweep starts the cluster of a profile: remove this line"
             }
             Statement::Run(Duration::ZERO) => "a `run` of a profile must be longer than 0s",

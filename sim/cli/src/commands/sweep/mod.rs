@@ -2,6 +2,7 @@
 //! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
 //! when its seeds or budget run out or it is interrupted, and can be resumed.
 
+mod apps;
 mod base;
 mod code;
 mod recorder;
@@ -25,7 +26,7 @@ use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
 use detsim_campaign::job::{Job, run_in, run_within};
-use detsim_campaign::library::Loaded;
+use detsim_campaign::library::{Form, Loaded};
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::{Goal, rough_duration};
 use detsim_campaign::seeds::Seeds;
@@ -317,6 +318,9 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
                 generated.text(),
             )
         }
+        Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
+            (*job, 0, Default::default(), job.scenario.text())
+        }
         Task::Given(job) => (*job, 0, Default::default(), String::new()),
         Task::BuiltIn(job) => (
             *job,
@@ -347,6 +351,7 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
         (record, script) = (run_in(choice, strict, job.seed), strict.text());
         record.remarks.push(why.clone());
     }
+    apps::note_unconnected(&mut record);
     let lines = covered.map(|it| it.lines()).unwrap_or_default();
     let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {

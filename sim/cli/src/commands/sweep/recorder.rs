@@ -121,12 +121,14 @@ impl SweepRecorder {
         let needs_file = is_generated
             && (self.head.faults != show_duration(LONG.faults)
                 || run.branch > 0
+                || !record.history.apps.is_empty()
                 || self.head.world != LOOP
                 || record.environment.is_some());
         let alike = (run.scenario.clone(), run.failure().to_owned());
         let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
-        let may_drop = record.scenario != NAME && !needs_file;
-        if may_drop && *count >= SAVED_MAX && run.operations >= *fewest {
+        let is_dropped =
+            record.scenario != NAME && *count >= SAVED_MAX && run.operations >= *fewest;
+        if is_dropped && !needs_file {
             return Ok(());
         }
         (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
@@ -142,7 +144,7 @@ impl SweepRecorder {
                 run.command = command::line(words.iter().flatten().map(String::as_str));
             }
         }
-        self.folder.keep(&name, record, run)
+        if is_dropped { Ok(()) } else { self.folder.keep(&name, record, run) }
     }
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
@@ -216,6 +218,7 @@ impl SweepRecorder {
         if summaries.iter().any(|run| run.scenario == NAME) {
             print!("{}", report::summary(&self.results, &self.coverage()));
         }
+        print!("{}", detsim_reports::sweep::situations::text(summaries));
         print!("{}", report::reach(&self.results, &self.coverage()));
         let failures = summary::failures(summaries, &shown(self.folder.path()));
         let gap = if failures.is_empty() { "" } else { "\n" };

@@ -18,6 +18,7 @@ use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::Choice;
 use detsim_record::Verdict;
 
+use super::apps::AppArgs;
 use super::base::Base;
 use super::code::{CodeArgs, Meter};
 use super::{NAME, branch_share};
@@ -36,6 +37,8 @@ pub struct SuiteArgs {
     /// rotates through the built-in profiles (`detsim list profiles`).
     pub scenarios: Vec<String>,
     #[command(flatten)]
+    pub apps: AppArgs,
+    #[command(flatten)]
     pub world: WorldArgs,
     #[command(flatten)]
     pub demands: DemandArgs,
@@ -45,7 +48,7 @@ pub struct SuiteArgs {
     #[arg(long, value_name = "I/N")]
     pub shard: Option<Shard>,
     /// How long faults are injected in a generated scenario, unless a profile needs more.
-    /// Default: 8s, or 4s for real servers in simulated time.
+    /// Default: 8s, or 4s for real servers in simulated time. Applications get at least 30s.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub faults: Option<Duration>,
     /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
@@ -95,9 +98,12 @@ impl Suite {
     pub fn new(options: &SuiteArgs) -> Result<Suite, Usage> {
         let named: Vec<String> =
             options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();
-        let generates = named.is_empty() || named.len() < options.scenarios.len();
+        let of_apps = options.apps.profile()?;
+        let generates = options.scenarios.is_empty() && of_apps.is_none()
+            || named.len() < options.scenarios.len();
         let mut scenarios =
             if named.is_empty() { Vec::new() } else { Library::find().select(&named)? };
+        scenarios.extend(of_apps);
         // A failure's name must not depend on how its file's path was typed.
         scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
@@ -116,6 +122,12 @@ impl Suite {
         for profile in scenarios.iter().filter(|it| it.is_profile()) {
             swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
         }
+        let failures = Vec::from_iter(
+            scenarios
+                .iter()
+                .filter_map(|it| try_without_faults(it, &choice, swarms.get(&it.name)?)),
+        );
+        scenarios.extend(failures);
         if let Some(names) = &options.reproduce {
             require_known(names, &choice, generates || !swarms.is_empty())?;
         }
@@ -156,7 +168,13 @@ impl Suite {
     /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
     pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
         let script = match &scenario.form {
-            Form::Profile(it) => return self.swarms[&scenario.name].draw_around(it, seed),
+            Form::Profile(it) => {
+                return self.choice.of(&scenario.name).draw_around(
+                    &self.swarms[&scenario.name],
+                    it,
+                    seed,
+                );
+            }
             Form::Choices(template) => template.of_seed(seed),
             Form::Fixed | Form::Drawn => scenario.script.clone(),
         };
@@ -189,6 +207,18 @@ impl Suite {
             if is_certain { SKIPS_MAX } else { count + 1 }
         });
     }
+}
+
+/// Says what a profile's applications do without faults. If they fail even then, returns that
+/// scenario, so that it is reported like any other.
+fn try_without_faults(scenario: &Loaded, choice: &Choice, swarm: &Swarm) -> Option<Loaded> {
+    let Form::Profile(profile) = &scenario.form else { return None };
+    let baseline = choice.of(&scenario.name).baseline(swarm, profile)?;
+    eprintln!("{}: without faults, {baseline}", scenario.name);
+    Some(Loaded {
+        name: format!("{} without faults", scenario.name),
+        ..scenario.drawn(baseline.failure.clone()?)
+    })
 }
 
 /// Fails unless `--reproduce` can have an effect with each of its names.

@@ -52,6 +52,7 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
         members,
         healthy: (0..members).map(MemberIndex).collect(),
         apps: Vec::new(),
+        callers: Vec::new(),
         leader: Some(MemberIndex(0)),
         has_cuts: false,
         has_client_cuts: false,

@@ -5,6 +5,8 @@ use detsim_language::ast::{Direction, Sides, Target, Targets};
 use detsim_language::value::Settings;
 use detsim_record::MemberIndex;
 
+use crate::faults::application::Caller;
+
 /// The cluster state visible to a nemesis.
 pub struct View {
     /// Member names by index.
@@ -15,6 +17,8 @@ pub struct View {
     pub healthy: Vec<MemberIndex>,
     /// The hosts of the applications that run.
     pub apps: Vec<MemberIndex>,
+    /// What those of them do that have called a member, and whose links have no fault.
+    pub callers: Vec<Caller>,
     /// The current leader.
     pub leader: Option<MemberIndex>,
     /// Some peer links are already cut or degraded.

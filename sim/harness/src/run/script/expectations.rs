@@ -8,6 +8,7 @@ use detsim_language::value::show_duration;
 use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply};
 
 use super::budgets::expect_budget;
+use super::resumption::expect_resumption;
 use crate::cluster::launch::expand;
 use crate::cluster::member::Member;
 use crate::run::runner::Runner;
@@ -39,6 +40,10 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
             let holds = |runner: &mut Runner<'_>, it: MemberIndex| runner.cluster[it].is_up();
             lasting(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+        }
+        Expect::Resumes { targets, activity, prefix, except } => {
+            let hosts = name_targets(runner, targets)?;
+            expect_resumption(runner, &hosts, *activity, prefix.as_deref(), except.unwrap_or(0))?;
         }
         Expect::Ready { targets, within } => {
             let members = name_targets(runner, targets)?;
@@ -133,6 +138,11 @@ fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'stat
             if targets.len() == 1 =>
         {
             Some("it compared a member with itself")
+        }
+        Expect::Resumes { targets, except: Some(except), .. }
+            if targets.len() as u64 <= *except =>
+        {
+            Some("`except=` leaves no application")
         }
         _ => None,
     })

@@ -10,6 +10,7 @@ mod hosts;
 mod offline;
 pub mod quiesce;
 mod restores;
+mod resumption;
 mod scripted;
 mod workloads;
 

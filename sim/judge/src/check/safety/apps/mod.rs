@@ -4,14 +4,21 @@
 //! An application holds a resource from its "acquire" line until its "release" line or its exit. If
 //! the times of these lines are inexact, only a definite overlap is a violation.
 
+pub mod activity;
 mod leases;
 mod served;
+pub(in crate::check) mod situations;
 #[cfg(test)]
 mod tests;
+mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
-use detsim_record::{App, AssertionKind, CheckReport, History, Internals, Rule, Tenure, Time};
+use detsim_record::{
+    App, AssertionKind, CheckReport, FaultKind, History, Internals, Rule, Tenure, Time,
+};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
@@ -28,6 +35,9 @@ pub(in crate::check) fn check(
     served::check(history, timelines, &mut report);
     assertions(history, &mut report);
     holders(history, internals, &mut report);
+    let model = if let [Some(only)] = timelines { Some(&only.model) } else { None };
+    history.apps.iter().for_each(|app| watches::check(history, app, model, &mut report));
+    report.summarize(Rule::WatchGap, "resumed watches of applications");
     for exit in history.own_exits() {
         let Some(app) = history.app_on(exit.member) else { continue };
         report.count(&[Rule::AppExit], 1);
@@ -92,7 +102,7 @@ fn assertions(history: &History, report: &mut Report) {
 fn holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
     report.checked(
-        &[Rule::AppTwoHolders, Rule::AppTwoLiveHolders],
+        &[Rule::AppTwoHolders, Rule::AppTwoLiveHolders, Rule::PausedHolder],
         all.len(),
         "acquisitions of exclusive resources",
     );
@@ -114,7 +124,19 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
             who(earlier),
             next.until.min(earlier.until).since(next.from).as_millis()
         );
-        let (rule, text) = match leases::of_holder(history, internals, earlier, next.from) {
+        let lease = leases::of_holder(history, internals, earlier, next.from);
+        let overlap = next.from..next.until.min(earlier.until);
+        let is_paused = |it: &Tenure<'_>| is_paused_throughout(history, it.app, &overlap);
+        let (rule, text) = match lease {
+            _ if is_paused(next) || is_paused(earlier) && lease.is_none_or(|it| !it.1) => {
+                let name = &next.holding.name;
+                (
+                    Rule::PausedHolder,
+                    format!(
+                        "a paused process still claims \"{name}\" when another has it, so its work needs a fencing token"
+                    ),
+                )
+            }
             Some((id, true)) => {
                 (Rule::AppTwoLiveHolders, format!("{text}. The first holder's lease {id} is alive"))
             }
@@ -128,4 +150,17 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
             longest.insert(&next.holding.name, earlier);
         }
     }
+}
+
+/// Whether a period lies within a pause that can have cost an application its lease, or within the
+/// time that it then needs to notice.
+fn is_paused_throughout(history: &History, app: &App, period: &Range<Time>) -> bool {
+    const NOTICES_WITHIN: Duration = Duration::from_secs(2);
+    history.facts().faults.of_kind(FaultKind::Pause).any(|it| {
+        app.host.is_some_and(|host| it.fault.members.contains(&host))
+            && history
+                .ttl_of(app, it.from)
+                .is_some_and(|ttl| it.from.after(ttl / 2) <= period.start)
+            && period.end <= it.to.after(NOTICES_WITHIN)
+    })
 }

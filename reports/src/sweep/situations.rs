@@ -1,0 +1,109 @@
+//! Which difficult situations the applications of a sweep have met, and how they fared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::Situation;
+use detsim_results::run_summary::RunSummary;
+use maud::{Markup, html};
+use serde::Serialize;
+
+use crate::cells;
+use crate::render::table::{Column, Table};
+
+/// What became of the runs that met a situation. The rest failed, or are undecided.
+#[derive(Clone, Copy, Default, Serialize)]
+pub(super) struct Counts {
+    runs: u64,
+    /// They passed without a warning.
+    survived: u64,
+    warned: u64,
+}
+
+/// The counts of all situations; empty if no run had an application.
+pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
+    let mut all: BTreeMap<Situation, Counts> = BTreeMap::new();
+    for (run, met) in runs.iter().filter_map(|run| Some((run, run.situations.as_ref()?))) {
+        for situation in Situation::ALL {
+            let counts = all.entry(*situation).or_default();
+            if met.contains(situation) {
+                counts.runs += 1;
+                let passed =
+                    if run.warnings.is_empty() { &mut counts.survived } else { &mut counts.warned };
+                *passed += u64::from(run.verdict.is_green());
+            }
+        }
+    }
+    all
+}
+
+/// The situations that were met, and sentences about the rest.
+fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
+    let mut table = Table::new([
+        Column::text("the applications met"),
+        Column::number("runs"),
+        Column::number("survived"),
+        Column::number("warned"),
+        Column::number("not passed"),
+    ]);
+    let mut never = Vec::new();
+    for (situation, Counts { runs, survived, warned }) in counts(runs) {
+        match runs {
+            0 => never.push(situation.meaning()),
+            _ => table.row(cells![
+                situation.meaning(),
+                runs,
+                survived,
+                warned,
+                runs - survived - warned
+            ]),
+        }
+    }
+    let mut notes = Vec::from_iter(
+        (!never.is_empty() && !table.is_empty())
+            .then(|| format!("They never met: {}.", never.join(", "))),
+    );
+    let scenarios = |is_hit: bool| {
+        BTreeSet::from_iter(
+            runs.iter()
+                .filter(|run| {
+                    run.situations.as_ref().is_some_and(|it| it.is_empty() != is_hit)
+                        && (is_hit || run.verdict.is_green())
+                })
+                .map(|run| &run.scenario),
+        )
+    };
+    notes.extend(scenarios(false).difference(&scenarios(true)).map(|name| {
+        format!(
+            "In {name}, no fault was injected while an application ran. A sweep chooses faults \
+             only for `--app`, and for a `profile` with `app` before its `run`."
+        )
+    }));
+    if runs.iter().any(|run| !run.warnings.is_empty()) {
+        notes.push(
+            "To make a warning fail its run, which is then saved and shrunk, add \
+             `--fail-on-warnings` to `--app`, or `option warn=none` to your file."
+                .to_owned(),
+        );
+    }
+    (table, notes)
+}
+
+/// For a terminal; empty if no run had an application.
+pub fn text(runs: &[RunSummary]) -> String {
+    let (table, notes) = table(runs);
+    let table = (!table.is_empty()).then(|| format!("\n{}", table.text()));
+    table.into_iter().chain(notes.iter().map(|it| format!("{it}\n"))).collect()
+}
+
+pub(super) fn section(runs: &[RunSummary]) -> Markup {
+    let (table, notes) = table(runs);
+    html! {
+        @if !table.is_empty() || !notes.is_empty() {
+            section {
+                h2 { "What the applications met" }
+                @if !table.is_empty() { (table) }
+                @for note in notes { p.rest { (note) } }
+            }
+        }
+    }
+}

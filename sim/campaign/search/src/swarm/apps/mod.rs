@@ -1,0 +1,267 @@
+//! Generates scenarios for a profile with applications. They test the applications, so the cluster
+//! has etcd's defaults, and the faults are those that a client can notice.
+
+mod baseline;
+
+use std::time::Duration;
+
+use detsim_harness::run::WARNABLE;
+use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_language::ast::{Action, Expect, Flag, Statement, Target};
+use detsim_language::value::{Value, show_duration};
+use detsim_language::{Script, Vocabulary, parse};
+use detsim_record::{RunRecord, Verdict};
+
+pub use self::baseline::Baseline;
+use super::lineup::Turn;
+use super::profiles::{ProfileLines, SwarmProfile, add_flag};
+use super::{Drawn, Swarm};
+
+/// The least length of the fault phase, and of each period of a run without faults.
+const PHASE: Duration = Duration::from_secs(30);
+/// The longest wait between two faults of a nemesis.
+const PACE: Duration = Duration::from_secs(6);
+/// The password of root, unless an application has another.
+const ROOT: &str = "root";
+/// In `THEMES`, a restore from a snapshot, which is no nemesis.
+const RESTORE: &str = "restore";
+
+/// Whether a theme can have an effect on the applications.
+type Applies = fn(&Baseline) -> bool;
+const ALWAYS: Applies = |_| true;
+const WRITES: Applies = |it| it.calls.contains("write");
+const WATCHES: Applies = |it| it.calls.contains("watch");
+const HAS_LEASE: Applies = |it| it.ttl.is_some();
+
+/// The themes through which seeds rotate, each with its nemeses. Where there are two, the second
+/// hits the calls with which an application recovers from the first. `OUTAGE` outlasts a lease.
+const THEMES: &[(Applies, &[&str])] = &[
+    (ALWAYS, &["kill targets=one,leader"]),
+    (WRITES, &["lost-answer"]),
+    (HAS_LEASE, &["lease-timeout by=cut length=longer"]),
+    (WATCHES, &["broken-watch compact=100%"]),
+    (ALWAYS, &["stale-member"]),
+    (|it| it.lifetimes.is_empty(), &["kill targets=app"]),
+    (|it| !it.users.is_empty(), &["token-expiry"]),
+    (HAS_LEASE, &["lease-timeout by=pause"]),
+    (WATCHES, &["broken-watch compact=0%"]),
+    (ALWAYS, &["leaderless-member"]),
+    (ALWAYS, &["kill targets=majority,all for=OUTAGE"]),
+    (HAS_LEASE, &["lease-timeout length=shorter"]),
+    (ALWAYS, &["silent-connection"]),
+    (WATCHES, &["broken-watch", "lost-answer on=watch,read"]),
+    (HAS_LEASE, &["lease-timeout length=longer", "lost-answer on=write,lease"]),
+    (ALWAYS, &["restart targets=one,leader,all"]),
+    (ALWAYS, &["partition shape=app,leader for=1s..15s"]),
+    (ALWAYS, &["lost-answer on=write,lease,watch,read", "reset targets=all clients=100%"]),
+    (ALWAYS, &[RESTORE]),
+];
+
+/// The generator for one profile in one world.
+pub struct AppSwarm<'a> {
+    /// What the world can do.
+    pub swarm: &'a Swarm,
+    /// The profile, which has applications.
+    pub profile: &'a SwarmProfile,
+    /// The words with which it was read.
+    pub vocabulary: Vocabulary,
+}
+
+impl AppSwarm<'_> {
+    /// Finds out what the applications do without faults. `run` runs a script with a seed: twice,
+    /// or three times if the applications turn out to need users.
+    pub fn learn(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
+        let mut known = Baseline::default();
+        let mut first = run(&self.without_faults(&known, 1), 1);
+        known.users = baseline::users(&first.history);
+        if !known.users.is_empty() {
+            first = run(&self.without_faults(&known, 1), 1);
+        }
+        let runs = [first, run(&self.without_faults(&known, 2), 2)];
+        let failure = runs
+            .iter()
+            .find(|it| it.verdict > Verdict::Undecided)
+            .map(|it| self.without_faults(&known, it.seed));
+        Baseline { users: known.users, failure, ..Baseline::of(&runs) }
+    }
+
+    fn without_faults(&self, known: &Baseline, seed: u64) -> Script {
+        let given = Turn::alone(self.profile, seed).expand();
+        let mut lines = self.beginning(given, known, seed, "The applications run without faults.");
+        let period = format!(
+            "{}\nget \"\\0\" to=\"\\0\"; expect any",
+            Statement::Run(PHASE.max(self.swarm.faults))
+        );
+        lines.extend(["wait 10s", &period, &period, "check all"].map(str::to_owned));
+        self.script(&lines)
+    }
+
+    /// The scenario of a seed.
+    pub fn draw(&self, baseline: &Baseline, seed: u64) -> Drawn {
+        let mut given = Turn::alone(self.profile, seed).expand();
+        let stream = &mut Streams::new(seed).stream("swarm/apps");
+        let mut nemeses = self.nemeses(baseline, &given, seed, stream);
+        let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
+        let story = format!("Drawn with seed {seed}. Without faults, {baseline}.");
+        let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
+        if nemeses.contains(&"token-expiry") {
+            add_flag(&mut given.flags, Flag::new("auth-token-ttl", "5"));
+        }
+        let mut lines = self.beginning(given.clone(), baseline, seed, &story);
+
+        let ttl = baseline.ttl.unwrap_or_default();
+        let phase = given.faults.unwrap_or(PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)));
+        let lasting =
+            Vec::from_iter(app_names(&given).filter(|it| !baseline.lifetimes.contains_key(*it)));
+        // Faults must come while a program runs, even if it is done within milliseconds.
+        let life = baseline.lifetimes.values().max().filter(|_| lasting.is_empty());
+        let pace =
+            life.map_or(PACE, |it| PACE.min(*it)).min(phase / 2).max(Duration::from_millis(1));
+        let pace = Duration::from_millis(pace.as_millis() as u64);
+        if restores {
+            lines.extend([format!("wait {}", show_duration(pace / 4)), "save backup".to_owned()]);
+            lines.push(restore(&given.members, stream.duration(pace / 4, pace / 2)));
+        }
+        let (every, outage) = (Value::Span(pace / 50, pace), Value::Span(PACE / 2, ttl + 2 * PACE));
+        lines.extend(nemeses.iter().map(|it| {
+            format!("nemesis {} every={every}", it.replace("OUTAGE", &outage.to_string()))
+        }));
+        lines.extend(given.nemeses.iter().map(|it| Statement::Nemesis(it.clone()).to_string()));
+        lines.extend([Statement::Run(phase).to_string(), "heal".to_owned()]);
+        // These statements would end the applications before they have recovered.
+        let is_last = |it: &Statement| {
+            matches!(it, Statement::Settle | Statement::Converge { .. } | Statement::Check { .. })
+        };
+        let (acts, last) =
+            given.acts.split_at(given.acts.iter().position(is_last).unwrap_or(given.acts.len()));
+        lines.extend(acts.iter().map(Statement::to_string));
+        lines.extend(ending(baseline, &given, &lasting));
+        lines.extend(last.iter().map(Statement::to_string).chain(["check all".to_owned()]));
+        Drawn { script: self.script(&lines), features, profiles: Vec::new(), fault_phase: Some(0) }
+    }
+
+    /// The nemeses of the theme whose turn it is, and for half of the seeds those of others.
+    fn nemeses(
+        &self,
+        baseline: &Baseline,
+        given: &ProfileLines,
+        seed: u64,
+        stream: &mut Stream,
+    ) -> Vec<&'static str> {
+        let is_allowed = |it: &&str| match kind(it) {
+            RESTORE => self.profile.restores,
+            "stale-member" | "leaderless-member" if given.members.len() < 3 => false,
+            kind => !given.without.contains(&kind),
+        };
+        let themes = Vec::from_iter(
+            THEMES.iter().filter(|it| it.0(baseline) && it.1.iter().all(is_allowed)).map(|it| it.1),
+        );
+        let Some(turn) = seed.checked_rem(themes.len() as u64) else { return Vec::new() };
+        let mut nemeses = themes[turn as usize].to_vec();
+        for _ in 0..*stream.weigh(&[(3, 0), (2, 1), (1, 2)]) {
+            let more = stream
+                .pick(&themes)
+                .iter()
+                .filter(|new| nemeses.iter().all(|it| kind(it) != kind(new)));
+            nemeses.extend(Vec::from_iter(more));
+        }
+        nemeses
+    }
+
+    /// The lines that start the cluster, prepare it, and start the applications.
+    fn beginning(
+        &self,
+        mut given: ProfileLines,
+        baseline: &Baseline,
+        seed: u64,
+        story: &str,
+    ) -> Vec<String> {
+        let mut lines = vec![format!("# {story}\nseed {seed}\noption warn={}", WARNABLE.join(","))];
+        given.keeps_limits = true;
+        if !baseline.users.is_empty() {
+            add_flag(&mut given.flags, Flag::new("bcrypt-cost", "4"));
+        }
+        let is_started = |name: &&str| {
+            given.scripted().any(|it| matches!(it, Statement::Do(Action::Start(start)) if start.targets.contains(&Target::Name((*name).to_owned()))))
+        };
+        let idle = Vec::from_iter(app_names(&given).filter(|it| !is_started(it))).join(" ");
+        let servers = self.swarm.server_options(&Streams::new(seed), &given);
+        let needs = given.needs.iter().map(|it| Statement::Needs(vec![*it]));
+        let cluster =
+            Statement::Cluster { members: given.members, sizes: Vec::new(), flags: given.flags };
+        let setup = needs
+            .chain(given.options)
+            .chain(servers)
+            .chain([cluster])
+            .chain(given.preload)
+            .chain(given.apps);
+        lines.extend(setup.map(|it| it.to_string()));
+        lines.push("start all\nexpect all ready within=60s".to_owned());
+        lines.extend(authentication(baseline));
+        lines.extend(given.requests.iter().map(Statement::to_string));
+        lines.extend((!idle.is_empty()).then(|| format!("start {idle}")));
+        lines.extend(given.workloads.into_iter().map(|it| Statement::Workload(it).to_string()));
+        lines
+    }
+
+    fn script(&self, lines: &[String]) -> Script {
+        let parsed = parse(&self.profile.name, &lines.join("\n"), self.vocabulary);
+        parsed.unwrap_or_else(|errors| panic!("a generated scenario is invalid: {}", errors[0]))
+    }
+}
+
+fn kind(nemesis: &str) -> &str {
+    nemesis.split(' ').next().unwrap_or_default()
+}
+
+fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
+    given
+        .apps
+        .iter()
+        .filter_map(|it| if let Statement::App { name, .. } = it { Some(&**name) } else { None })
+}
+
+/// Creates the applications' users, with all permissions.
+fn authentication(baseline: &Baseline) -> Vec<String> {
+    if baseline.users.is_empty() {
+        return Vec::new();
+    }
+    let (mut users, quoted) =
+        (baseline.users.clone(), |it: &str| Value::Text(it.to_owned()).to_string());
+    let root = quoted(users.entry(ROOT.to_owned()).or_insert(ROOT.to_owned()));
+    let add = |(user, password): (&String, &String)| {
+        format!("user add {0} password={1}\nuser grant {0} root", quoted(user), quoted(password))
+    };
+    users.iter().map(add).chain([format!("auth enable\nlogin root password={root}")]).collect()
+}
+
+/// Restores the cluster as etcd advises, which loses the writes of some time.
+fn restore(members: &[String], lost: Duration) -> String {
+    let (lost, members) = (show_duration(lost), members.join(" "));
+    let how = "from=backup token=restored bump-revision=1000000 mark-compacted";
+    format!("wait {lost}\nkill all\nrestore {members} wipe {how}\nstart all")
+}
+
+/// The applications must finish, or go on as they do without faults.
+fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
+    let finite = app_names(given).filter(|it| !lasting.contains(it));
+    let mut lines =
+        Vec::from_iter(finite.map(|name| format!("expect {name} exits code=0 within=5m")));
+    // Their own assertions may need some time to notice what they have missed.
+    lines.extend((!lasting.is_empty()).then(|| Statement::Wait(PHASE).to_string()));
+    for ((activity, prefix), count) in baseline.habits.iter().filter(|_| !lasting.is_empty()) {
+        let targets = lasting.iter().map(|it| Target::Name((*it).to_owned())).collect();
+        let except = Some(lasting.len().saturating_sub(*count) as u64).filter(|it| *it > 0);
+        lines.push(
+            Statement::Expect(Expect::Resumes {
+                targets,
+                activity: *activity,
+                prefix: prefix.clone(),
+                except,
+            })
+            .to_string(),
+        );
+    }
+
+    lines
+}

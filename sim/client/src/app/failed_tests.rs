@@ -1,0 +1,54 @@
+//! Finds the tests that failed in the output of pytest or of a binary from `go test -c`.
+
+/// The first failed test with its message, and the names of the others.
+pub fn summary(lines: &[&str]) -> Option<String> {
+    let (names, message) = of_go(lines).or_else(|| of_pytest(lines))?;
+    let message = message.map(|it| format!(": {}", it.trim())).unwrap_or_default();
+    let others = (names.len() > 1).then(|| format!(" (also failed: {})", names[1..].join(", ")));
+    Some(format!("{} failed{message}{}", names[0], others.unwrap_or_default()))
+}
+
+/// At least one name, and the message of the first.
+type Failed<'a> = (Vec<&'a str>, Option<String>);
+
+fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
+    let failed = |line: &'a str| line.trim_start().strip_prefix("--- FAIL: ")?.split(' ').next();
+    let all = Vec::from_iter(lines.iter().filter_map(|it| failed(it)));
+    // A test fails with each of its subtests.
+    let is_parent = |name: &str| {
+        all.iter().any(|it| it.strip_prefix(name).is_some_and(|it| it.starts_with('/')))
+    };
+    let names = Vec::from_iter(all.iter().copied().filter(|it| !is_parent(it)));
+    let first = *names.first()?;
+    // A test's log follows its result, or with `-test.v` a line that names it. Errors look like any
+    // other entry, and usually come last.
+    let (mut is_own, mut message) = (false, None::<String>);
+    for line in lines {
+        let words = Vec::from_iter(line.split_whitespace());
+        match words[..] {
+            ["---" | "===", _, name, ..] => is_own = name == first,
+            ["panic:", ..] if is_own => return Some((names, Some(words.join(" ")))),
+            _ if !is_own || !line.starts_with("    ") => {}
+            [place, ..] if place.contains(".go:") && place.ends_with(':') => {
+                message = Some(words.join(" "))
+            }
+            _ => message.iter_mut().for_each(|it| *it += &format!(" {}", words.join(" "))),
+        }
+    }
+    Some((names, message))
+}
+
+fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
+    let (details, summary) =
+        lines.split_at(lines.iter().rposition(|it| it.contains("= short test summary info ="))?);
+    let failed = |line: &&'a str| {
+        let entry = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR "))?;
+        Some(entry.split_once(" - ").unwrap_or((entry, "")))
+    };
+    let (names, messages): (Vec<_>, Vec<_>) = summary.iter().filter_map(failed).unzip();
+    // The summary cuts each message to the width of a terminal.
+    let short = messages.first()?.trim_end_matches("...");
+    let mut errors = details.iter().filter_map(|it| Some(it.strip_prefix("E  ")?.trim_start()));
+    let message = errors.find(|it| it.starts_with(short)).unwrap_or(messages[0]);
+    Some((names, (!message.is_empty()).then(|| message.to_owned())))
+}

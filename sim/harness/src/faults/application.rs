@@ -1,0 +1,284 @@
+//! Nemeses that aim at an application by what it does: its calls, its lease, its watches and its
+//! login. They draw only ordinary faults, so a plan replays them without looking at any call.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Action, Direction, Request, Sides};
+use detsim_language::capability::Capability;
+use detsim_language::fault::MessageClass;
+use detsim_language::value::{Parameter, Settings, ValueType};
+use detsim_record::{Call, History, MemberIndex, Time};
+
+use super::Kind;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, choice, parameter};
+use super::request::{sent, sent_to};
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
+
+/// The key that is written to advance the revision while an application cannot see that.
+const TICK: &str = "detsim/tick";
+/// A healthy cluster commits a write well within this time.
+const COMMIT: Duration = Duration::from_millis(50);
+/// A watch is usually created by then, and has not yet got its past events.
+const CREATION: Duration = Duration::from_millis(5);
+/// By default, a member gives a request up after 7 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Leases and tokens are found to have expired at most this late.
+const EXPIRY_LAG: Duration = Duration::from_secs(1);
+
+const ON: Parameter = choice(
+    "on",
+    &["write", "lease", "watch", "read"],
+    "write",
+    "the calls for one of which the fault waits",
+);
+const THEN: Parameter = choice(
+    "then",
+    &["reset", "silence", "delay", "crash", "timeout"],
+    "reset,silence,delay,crash,timeout",
+    "the connection is reset at once or after a silence, the answer comes late, the member \
+     crashes, or it times out because it does not hear of the commit",
+);
+const BY: Parameter = choice("by", &["cut", "pause"], "cut,pause", "what keeps it from renewing");
+const LENGTH: Parameter = choice(
+    "length",
+    &["shorter", "longer"],
+    "shorter,longer",
+    "how the fault compares with the TTL",
+);
+const COMPACT: Parameter =
+    parameter("compact", ValueType::Percent, "50%", "the share of faults with a compaction");
+const LONG: Parameter = Parameter { default: "10s..25s", ..FOR };
+
+const fn aimed(
+    name: &'static str,
+    meaning: &'static str,
+    parameters: &'static [Parameter],
+    draw: fn(&mut Strike<'_>) -> Parts,
+) -> Nemesis {
+    Nemesis::new(name, meaning)
+        .takes(parameters)
+        .needs(&[Capability::Apps, Capability::LinkFaults])
+        .draws(Aim::Own, draw)
+}
+
+const NEMESES: &[Nemesis] = &[
+    aimed(
+        "lost-answer",
+        "an application's call takes effect, but its answer is lost",
+        &[ON, THEN, EVERY, FOR],
+        lost_answer,
+    ),
+    aimed(
+        "lease-timeout",
+        "an application is cut off or paused for about the TTL of its lease",
+        &[BY, LENGTH, EVERY],
+        lease_timeout,
+    ),
+    aimed(
+        "broken-watch",
+        "an application loses its watches, and the revision moves on",
+        &[COMPACT, EVERY, FOR],
+        broken_watch,
+    ),
+    aimed(
+        "leaderless-member",
+        "a member that an application uses is cut off from its peers",
+        &[EVERY, LONG],
+        leaderless_member,
+    ),
+    aimed(
+        "stale-member",
+        "an application can reach only a member that has fallen behind",
+        &[EVERY, LONG],
+        stale_member,
+    ),
+    aimed(
+        "silent-connection",
+        "an application's connections to a member are dropped unnoticed",
+        &[EVERY],
+        silent_connection,
+    ),
+    aimed(
+        "token-expiry",
+        "an application is cut off for longer than `auth-token-ttl`",
+        &[EVERY],
+        token_expiry,
+    ),
+];
+
+/// What a running application is doing with the cluster.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    host: MemberIndex,
+    /// The member of its latest call, and then those of its open ones.
+    members: Vec<MemberIndex>,
+    /// Its latest call opens a watch.
+    opens_watch: bool,
+    is_watching: bool,
+    has_token: bool,
+    ttl: Option<Duration>,
+}
+
+impl Caller {
+    /// `None` if the application on this host has made no call yet.
+    pub(crate) fn of(history: &History, host: MemberIndex) -> Option<Caller> {
+        let app = history.app_on(host)?;
+        let mut calls = history.calls_of(app);
+        let (latest, mut open) =
+            (calls.clone().next_back()?, calls.clone().filter(|it| it.outcome.is_none()));
+        Some(Caller {
+            host,
+            members: [latest].into_iter().chain(open.clone()).map(|it| it.member).collect(),
+            opens_watch: matches!(latest.call, Call::Watch(_)),
+            is_watching: open.any(|it| matches!(it.call, Call::Watch(_))),
+            has_token: calls
+                .any(|it| matches!(it.call, Call::Authenticate { .. }) && it.reply().is_some()),
+            ttl: history.ttl_of(app, Time::NEVER),
+        })
+    }
+}
+
+/// The kinds of calls for which each fault of a built-in nemesis waits; empty if it does not wait.
+pub fn awaited(settings: &Settings) -> &[String] {
+    settings.words(ON.name)
+}
+
+/// The word for a call in `on=`.
+pub fn kind_of_call(call: &Call) -> &'static str {
+    match call {
+        Call::Watch(_) => "watch",
+        Call::LeaseGrant { .. } | Call::LeaseRevoke { .. } | Call::LeaseKeepAlive { .. } => "lease",
+        _ if call.is_read() => "read",
+        _ => "write",
+    }
+}
+
+fn choose<'a>(it: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
+    let all = Vec::from_iter(it.view.callers.iter().filter(|it| fits(it)));
+    (!all.is_empty()).then(|| *it.stream.pick(&all))
+}
+
+fn links(it: &Strike<'_>, host: MemberIndex) -> Sides {
+    it.view.sides(&[host], &it.view.others(&[host]), Direction::Both)
+}
+
+fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
+    vec![
+        (from, Action::Cut(sides.clone(), MessageClass::All)),
+        (until, Action::Heal(Some(sides.clone()))),
+    ]
+}
+
+/// A cut whose connections are reset at some time. That drops what TCP has kept for later.
+fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
+    let mut parts = cut(sides, from, until);
+    parts.insert(1, (reset, Action::Reset(Sides { direction: Direction::Both, ..sides.clone() })));
+    parts
+}
+
+/// Cuts an application off. In half of the faults, its connections do not survive that.
+fn isolate(it: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
+    match *it.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
+        None => cut(&links(it, host), NOW, lasts),
+        Some(reset) => sever(&links(it, host), NOW, reset, lasts),
+    }
+}
+
+fn tick() -> Request {
+    Request::Put { key: TICK.to_owned(), value: "1".to_owned(), size: 0, lease: 0, prev_kv: false }
+}
+
+fn lost_answer(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |_| true) else { return Vec::new() };
+    it.members = vec![caller.members[0]];
+    let back = it.view.sides(&it.members, &[caller.host], Direction::OneWay);
+    let from = if caller.opens_watch { *it.stream.pick(&[NOW, CREATION]) } else { NOW };
+    let late = COMMIT + it.lasts;
+    match it.word("then") {
+        "silence" => sever(&back, from, late, late),
+        "delay" => cut(&back, from, late),
+        "crash" => [
+            vec![(COMMIT, Action::Kill(it.targets())), (late, it.start())],
+            sever(&back, from, COMMIT, COMMIT),
+        ]
+        .concat(),
+        "timeout" if it.view.has_free_peer_links() => cut(
+            &it.view.sides(&it.view.others(&it.members), &it.members, Direction::OneWay),
+            NOW,
+            REQUEST_TIMEOUT,
+        ),
+        _ => sever(&back, from, COMMIT, COMMIT),
+    }
+}
+
+fn lease_timeout(it: &mut Strike<'_>) -> Parts {
+    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(it, |it| it.ttl.is_some()) else {
+        return Vec::new();
+    };
+    // Clients renew after a third of the TTL, so a shorter fault can also end the lease.
+    it.lasts = match it.word("length") {
+        "shorter" => it.stream.duration(ttl / 2, ttl),
+        _ => EXPIRY_LAG + it.stream.duration(ttl, ttl * 3 / 2),
+    };
+    it.members = vec![host];
+    match it.word("by") {
+        "pause" => it.between(Action::Pause(it.targets()), Action::Resume(it.targets())),
+        _ => isolate(it, host, it.lasts),
+    }
+}
+
+fn broken_watch(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |it| it.is_watching) else { return Vec::new() };
+    let until = it.lasts + 3 * COMMIT;
+    let reset = *it.stream.pick(&[NOW, until]);
+    let mut parts = sever(&links(it, caller.host), NOW, reset, until);
+    // A watch can still begin at the compacted revision, so one write would not be enough.
+    parts.extend([(it.lasts, sent(tick())), (it.lasts, sent(tick()))]);
+    let compact = Request::Compact { revision: None, physical: false };
+    parts.extend(it.chance("compact").then(|| (it.lasts + COMMIT, sent(compact))));
+    parts
+}
+
+fn leaderless_member(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |_| true).filter(|_| it.view.has_free_peer_links()) else {
+        return Vec::new();
+    };
+    let member = *it.stream.pick(&caller.members);
+    cut(&links(it, member), NOW, it.lasts)
+}
+
+fn stale_member(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |_| true).filter(|_| it.view.has_free_peer_links()) else {
+        return Vec::new();
+    };
+    // A former leader is a term behind, and a follower only some revisions.
+    let any = *it.stream.pick(&it.view.others(&caller.members[..1]));
+    let stale = *it.stream.pick(&[any, it.view.leader.unwrap_or(any)]);
+    let (others, turn) = (it.view.others(&[stale]), it.lasts * 2 / 5);
+    let away = |members: &[MemberIndex]| it.view.sides(&[caller.host], members, Direction::Both);
+    [
+        cut(&links(it, stale), NOW, it.lasts),
+        sever(&away(&[stale]), NOW, NOW, turn),
+        vec![(turn * 3 / 4, sent_to(it.view.named(&others).pop(), tick()))],
+        sever(&away(&others), turn, turn, it.lasts),
+    ]
+    .concat()
+}
+
+fn silent_connection(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |_| true) else { return Vec::new() };
+    let member = *it.stream.pick(&caller.members);
+    vec![(NOW, Action::HalfOpen(it.view.sides(&[caller.host], &[member], Direction::OneWay)))]
+}
+
+/// Each use of a simple token renews it, so only an application that is silent loses it.
+fn token_expiry(it: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(it, |it| it.has_token) else { return Vec::new() };
+    let flag = it.view.flags[caller.members[0]].iter().find(|it| it.0 == "auth-token-ttl");
+    let ttl_s = flag
+        .and_then(|it| it.1.parse().ok())
+        .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
+    isolate(it, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
+}

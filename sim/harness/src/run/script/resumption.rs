@@ -1,0 +1,122 @@
+//! `expect a1 watching` and its like: waits until applications have recovered from the last fault.
+
+use std::time::Duration;
+
+use detsim_judge::check::activity::shown;
+use detsim_language::ast::Extent;
+use detsim_language::value::show_duration;
+use detsim_record::{Activity, Blob, Call, MemberIndex, Observed, Range, Time};
+
+use crate::run::calls::range_end;
+use crate::run::runner::Runner;
+use crate::stop::Stop;
+
+/// How long an application may take once the cluster has recovered: gRPC's longest backoff.
+const PATIENCE: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_secs(2);
+
+/// Records the applications that do not show an activity in time, if there are more than `except`.
+/// The script goes on either way.
+pub fn expect_resumption(
+    runner: &mut Runner<'_>,
+    hosts: &[MemberIndex],
+    activity: Activity,
+    prefix: Option<&str>,
+    except: u64,
+) -> Result<(), Stop> {
+    // What an application does while the cluster recovers may be its last attempt.
+    let since = healed(runner, hosts)?.after(runner.options.recovery());
+    let history = &runner.history;
+    // The lease of a process that was killed may be in the way until it expires.
+    let ttl = history.apps.iter().filter_map(|app| history.ttl_of(app, Time::NEVER)).max();
+    let patience = PATIENCE + ttl.unwrap_or_default().min(5 * PATIENCE);
+    let (until, start) = (since.after(patience), prefix.unwrap_or_default());
+    let mut lacking = hosts.to_vec();
+    loop {
+        if activity == Activity::Registered {
+            read(runner, start)?;
+        }
+        let (history, period) = (&runner.history, since..runner.world.now());
+        lacking.retain(|host| {
+            let app = history.app_on(*host).expect("`healed` has checked that");
+            !shown(history, app, activity, &period)
+                .iter()
+                .any(|key| key.0.starts_with(start.as_bytes()))
+        });
+        if lacking.len() as u64 <= except {
+            runner
+                .execution
+                .met
+                .push(format!("applications {} after the last fault", activity.describe(prefix)));
+            return Ok(());
+        } else if period.end >= until {
+            break;
+        }
+        runner.pass(POLL)?;
+    }
+    let who = match (hosts, hosts.len() as u64 - except) {
+        ([only], _) => format!("{} does not", runner.cluster[*only].name),
+        (_, 1) => "the applications do not".to_owned(),
+        (_, least) => format!("fewer than {least} applications"),
+    };
+    let what = format!(
+        "{who} {} within {} of the cluster's recovery",
+        activity.describe(prefix),
+        show_duration(patience)
+    );
+    runner.observe(Observed::NotResumed(activity), what);
+    runner.execution.deviations.last_mut().expect("it was just added").apps = lacking;
+    Ok(())
+}
+
+/// When the last fault ended. Fails if the scenario itself keeps the applications from working.
+fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
+    let (cluster, history) = (&runner.cluster, &runner.history);
+    for &host in hosts {
+        let has_run = cluster[host].is_up() || history.own_exits().any(|it| it.member == host);
+        if !cluster[host].is_app() || !has_run {
+            return Err(Stop::Impossible(format!(
+                "{} is no running application",
+                cluster[host].name
+            )));
+        }
+    }
+    if history
+        .apps
+        .iter()
+        .any(|it| it.unread.is_some() && it.host.is_some_and(|it| hosts.contains(&it)))
+    {
+        return Err(Stop::CutShort(
+            "what an application does is unknown, because its calls cannot be decoded".to_owned(),
+        ));
+    }
+    let matters = |host: MemberIndex| cluster[host].is_in_configuration();
+    let (facts, now) = (history.facts(), runner.world.now().after(Duration::from_nanos(1)));
+    let calm = facts
+        .undisturbed_since(now, matters)
+        .filter(|_| cluster.select(|it| it.is_in_configuration() && !it.is_up()).is_empty());
+    let calm = calm.ok_or_else(|| {
+        Stop::Impossible("a fault is still active, or a member is down: `heal` first".to_owned())
+    })?;
+    // An application that exits and is restarted again and again has not recovered.
+    let stops = facts.processes.downtimes.iter().filter(|down| {
+        down.to != Time::NEVER
+            && history.own_exits().all(|it| (it.member, it.at) != (down.host, down.from))
+    });
+    let starts = hosts.iter().filter_map(|host| facts.processes.starts(*host).next());
+    Ok(facts
+        .faults
+        .all()
+        .map(|it| it.0)
+        .chain(stops.map(|it| it.to))
+        .chain(starts)
+        .fold(calm, Time::max))
+}
+
+/// Puts the keys with a prefix, and their leases, into the history.
+fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<(), Stop> {
+    let key = Blob::text(if prefix.is_empty() { "\0" } else { prefix });
+    let range = Range { key, range_end: range_end(prefix, &Extent::Prefix), ..Range::default() };
+    let (via, timeout) = (runner.control().any_ready(None), runner.traffic.timeout());
+    runner.ask(via, Call::Range(range), timeout).map(drop)
+}

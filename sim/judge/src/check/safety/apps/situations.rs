@@ -1,0 +1,187 @@
+//! Finds the situations that applications have met. It reads what happened, and not what a nemesis
+//! intended, so a fault that missed its aim does not count.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_record::{
+    App, Call, FaultKind, History, Internals, LastingFault, MemberIndex, Operation, Outcome,
+    Situation, Time,
+};
+
+use super::watches::{end_of_process, watches_of};
+use crate::check::support::completion::INVALID_TOKEN;
+use crate::check::support::errors::error_of;
+
+/// A member is stale if it lacks a revision that a client has known for this long.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// The situations that some application of a run has met.
+pub(crate) fn situations(history: &History, internals: &Internals) -> Vec<Situation> {
+    let apps = Vec::from_iter(
+        history
+            .apps
+            .iter()
+            .filter_map(|app| Some(Subject { history, internals, app, host: app.host? })),
+    );
+    Situation::ALL.iter().copied().filter(|it| apps.iter().any(|app| app.has_met(*it))).collect()
+}
+
+struct Subject<'a> {
+    history: &'a History,
+    internals: &'a Internals,
+    app: &'a App,
+    host: MemberIndex,
+}
+
+impl Subject<'_> {
+    fn has_met(&self, situation: Situation) -> bool {
+        let Subject { history, app, host, .. } = *self;
+        let (facts, mut calls) = (history.facts(), history.calls_of(app));
+        let mut pauses =
+            facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
+        let is_outlived = |call: &Operation| call.completed < end_of_process(history, app, call);
+        match situation {
+            Situation::AnyFault => {
+                let faults = facts
+                    .faults
+                    .all()
+                    .filter(|it| it.1.kind != FaultKind::Operation)
+                    .map(|it| it.0);
+                let stops =
+                    facts.processes.downtimes.iter().filter(|it| history.app_on(it.host).is_none());
+                faults.chain(stops.map(|it| it.from)).any(|at| self.runs(at))
+                    || self.has_met(Situation::OwnRestart)
+            }
+            Situation::LostAnswer => {
+                let committed =
+                    BTreeSet::from_iter(self.internals.committed.iter().filter_map(|it| it.op));
+                calls.any(|it| {
+                    it.call.is_mutation()
+                        && matches!(it.outcome, Some(Outcome::Unknown(_)))
+                        && committed.contains(&it.id)
+                        && is_outlived(it)
+                })
+            }
+            Situation::ShortPartition => {
+                self.isolations(host).any(|it| self.outlasts_ttl(it) == Some(false))
+            }
+            Situation::LongPartition => {
+                self.isolations(host).any(|it| self.outlasts_ttl(it) == Some(true))
+            }
+            Situation::ShortPause => pauses.any(|it| self.outlasts_ttl(it) == Some(false)),
+            Situation::LongPause => pauses.any(|it| self.outlasts_ttl(it) == Some(true)),
+            Situation::BrokenWatch => watches_of(history, app).iter().any(|it| {
+                it.operation.reply().is_none() && it.is_broken(history) && is_outlived(it.operation)
+            }),
+            Situation::CompactedWatch => self.has_compacted_watch(),
+            Situation::LeaderlessMember => {
+                let election = 2 * Duration::from_millis(history.settings.election_timeout_ms);
+                calls.any(|call| {
+                    self.isolations(call.member).any(|it| {
+                        it.from.after(election).max(call.invoked) < it.to.min(call.completed)
+                    })
+                })
+            }
+            Situation::StaleMember => self.has_stale_answer(),
+            Situation::SilentConnection => facts.faults.all().any(|(at, fault)| {
+                fault.kind == FaultKind::HalfOpen
+                    && fault.links.iter().any(|(from, to)| {
+                        from.is_none_or(|it| it == host) && to.is_some_and(|to| self.uses(to, at))
+                    })
+            }),
+            Situation::ExpiredToken => {
+                let mut cancelled = history
+                    .watched
+                    .iter()
+                    .filter(|it| it.message.cancel_reason.contains(INVALID_TOKEN));
+                calls.filter_map(error_of).any(|it| it.contains(INVALID_TOKEN))
+                    || cancelled.any(|it| {
+                        app.clients.contains(&history.operations[it.op.0 as usize].client)
+                    })
+            }
+            Situation::MemberRestart => {
+                facts.processes.downtimes.iter().any(|it| self.uses(it.host, it.from))
+            }
+            Situation::OwnRestart => {
+                let is_own = |at| history.own_exits().any(|it| (it.member, it.at) == (host, at));
+                facts
+                    .processes
+                    .downtimes
+                    .iter()
+                    .any(|it| it.host == host && it.to != Time::NEVER && !is_own(it.from))
+            }
+            Situation::Restore => {
+                history.restored.iter().flat_map(|it| &it.entered).any(|it| self.runs(it.1))
+            }
+        }
+    }
+
+    fn runs(&self, at: Time) -> bool {
+        self.history.facts().processes.running(at).contains(&self.host)
+    }
+
+    /// Whether its last call before a time went to a member, or one is open there.
+    fn uses(&self, member: MemberIndex, at: Time) -> bool {
+        let earlier = self.history.calls_of(self.app).rev().filter(|it| it.invoked <= at);
+        self.runs(at)
+            && earlier
+                .enumerate()
+                .any(|(age, it)| it.member == member && (age == 0 || at <= it.completed))
+    }
+
+    /// The partitions in which a host hears from no running member.
+    fn isolations(&self, host: MemberIndex) -> impl Iterator<Item = &LastingFault> {
+        let facts = self.history.facts();
+        facts.faults.of_kind(FaultKind::Cut).filter(move |cut| {
+            let mut others = facts.processes.running(cut.from);
+            others.retain(|it| *it != host && self.history.app_on(*it).is_none());
+            !others.is_empty()
+                && others.iter().all(|it| cut.fault.links.contains(&(Some(*it), Some(host))))
+        })
+    }
+
+    /// `None` if there is no lease, or the fault is too short to delay a renewal.
+    fn outlasts_ttl(&self, fault: &LastingFault) -> Option<bool> {
+        let (ttl, lasts) = (self.history.ttl_of(self.app, fault.from)?, fault.to.since(fault.from));
+        (self.runs(fault.from) && lasts >= ttl / 3).then_some(lasts > ttl)
+    }
+
+    /// An application that reads again, or gives up, never hears of the compaction.
+    fn has_compacted_watch(&self) -> bool {
+        let compactions = self
+            .history
+            .operations
+            .iter()
+            .filter(|it| matches!(it.call, Call::Compact { .. }) && it.reply().is_some());
+        let cuts = Vec::from_iter(
+            self.isolations(self.host)
+                .filter(|cut| compactions.clone().any(|it| cut.is_active(it.invoked))),
+        );
+        watches_of(self.history, self.app).iter().any(|it| {
+            it.is_compacted()
+                || cuts.iter().any(|cut| (it.created..=it.operation.completed).contains(&cut.from))
+        })
+    }
+
+    fn has_stale_answer(&self) -> bool {
+        let History { operations, watched, .. } = self.history;
+        let replies = operations
+            .iter()
+            .filter(|it| !matches!(it.call, Call::Watch(_)))
+            .filter_map(|it| Some((it.completed, it.reply()?.header.revision, it)));
+        let created = watched
+            .iter()
+            .filter(|it| it.message.created)
+            .map(|it| (it.at, it.message.revision, &operations[it.op.0 as usize]));
+        let mut answers = Vec::from_iter(replies.chain(created).filter(|it| it.1 > 0));
+        answers.sort_by_key(|it| it.0);
+        let mut newest: Vec<(Time, i64)> = Vec::new();
+        answers.into_iter().any(|(at, revision, call)| {
+            let later = newest.get(newest.partition_point(|it| it.1 <= revision)).copied();
+            newest.extend(later.is_none().then_some((at, revision)));
+            self.app.clients.contains(&call.client)
+                && later.is_some_and(|it| it.0.after(STALE_AFTER) < call.invoked)
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Checks that an application which resumes a broken watch leaves out no revisions, unless it reads
+//! the keys again. The member has then kept its guarantees, but the application's view has a hole.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{App, Call, History, OpId, Operation, Rule, Time, Watch, Watched, words};
+
+use crate::check::report::{Evidence, Report};
+use crate::check::support::steps::{Step, taken};
+use crate::model::{Change, Model, Span};
+
+/// A watch of an application that its member has created.
+pub(super) struct AppWatch<'a> {
+    pub operation: &'a Operation,
+    pub request: &'a Watch,
+    pub messages: Vec<&'a Watched>,
+    pub created: Time,
+    /// The first revision that it covers.
+    first: i64,
+}
+
+impl AppWatch<'_> {
+    fn span(&self) -> Span<'_> {
+        Span::new(&self.request.key, &self.request.range_end)
+    }
+
+    /// The revision up to which it has delivered everything.
+    fn position(&self) -> i64 {
+        let reached = self.messages.iter().map(|it| &it.message).filter_map(|it| {
+            it.events.last().map(|last| last.kv.mod_revision).or(it.progress.then_some(it.revision))
+        });
+        reached.fold(self.first - 1, i64::max)
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.messages.iter().any(|it| it.message.compact_revision > 0)
+    }
+
+    /// Whether its member or a fault may have ended it. Otherwise the application had no more use
+    /// for it.
+    pub fn is_broken(&self, history: &History) -> bool {
+        let (facts, Operation { invoked, completed, member, .. }) =
+            (history.facts(), self.operation);
+        let is_lost = self.operation.reply().is_none()
+            && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
+                || facts.faults.instant.iter().any(|it| it.at == *completed)
+                || facts.processes.is_down(*member, *invoked, *completed));
+        let is_given_up = facts.faults.lasting.iter().any(|it| it.is_active(*completed));
+        is_lost || is_given_up || self.messages.iter().any(|it| it.message.canceled)
+    }
+}
+
+/// An application's watches, in the order of their requests.
+pub(super) fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+    history.watched.iter().for_each(|it| messages.entry(it.op).or_default().push(it));
+    let watches = history.calls_of(app).filter_map(|operation| {
+        let Call::Watch(request) = &operation.call else { return None };
+        let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
+        let first = if request.start_revision > 0 {
+            request.start_revision
+        } else {
+            messages[0].message.revision + 1
+        };
+        Some(AppWatch { operation, request, created: messages[0].at, first, messages })
+    });
+    watches.collect()
+}
+
+/// When the process ended that made a call.
+pub(super) fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
+    let mut ends = app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
+    ends.find(|at| call.invoked <= *at).unwrap_or(Time::NEVER)
+}
+
+/// `model` has the cluster's changes, if they are known.
+pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report: &mut Report) {
+    let watches = watches_of(history, app);
+    for broken in watches.iter().filter(|it| it.is_broken(history)) {
+        let (ended, exited) =
+            (broken.operation.completed, end_of_process(history, app, broken.operation));
+        let successors = watches.iter().filter(|it| {
+            it.span() == broken.span() && ended < it.operation.completed && it.created < exited
+        });
+        let Some(next) = successors.min_by_key(|it| it.first) else { continue };
+        report.count(&[Rule::SkippedEvents, Rule::WatchGap], 1);
+        if next.first <= broken.position() + 1 {
+            continue;
+        }
+        let calls = history
+            .calls_of(app)
+            .filter(|it| broken.created <= it.invoked && it.completed < exited);
+        let gap = Gap {
+            broken,
+            next,
+            calls: calls.filter(|it| !matches!(it.call, Call::Watch(_))).collect(),
+        };
+        if let Some((rule, how)) = gap.violation(model) {
+            let (name, key) = (history.app_name(app), words::blob(&broken.request.key));
+            report.find(
+                rule,
+                Evidence::of(&[broken.operation, next.operation]),
+                format!("{name} resumes its watch on {key} {how}"),
+            );
+        }
+    }
+}
+
+/// Revisions that neither a broken watch nor its successor covers.
+struct Gap<'a> {
+    broken: &'a AppWatch<'a>,
+    next: &'a AppWatch<'a>,
+    /// The other calls of that process, since the broken watch began.
+    calls: Vec<&'a Operation>,
+}
+
+impl Gap<'_> {
+    fn violation(&self, model: Option<&Model>) -> Option<(Rule, String)> {
+        let Gap { broken, next, calls } = self;
+        let missed = model.and_then(|it| self.missed(it));
+        let span = broken.span();
+        let overlaps =
+            |(read, _): (Span<'_>, i64)| read.holds(span.start()) || span.holds(read.start());
+        // A revision from one of its own answers is a new beginning that the application has chosen.
+        let is_chosen = calls
+            .iter()
+            .filter_map(|it| it.reply())
+            .any(|it| (0..=1).contains(&(next.first - it.header.revision)));
+        let how = match missed {
+            None if self.reads().filter(|it| it.1 > broken.position()).any(overlaps) => {
+                return None;
+            }
+            _ if next.request.start_revision <= 0 => "from the present",
+            _ if broken.is_compacted() => "after the compacted revisions",
+            _ if is_chosen => return None,
+            None => "at a later revision than it had reached",
+            Some(Change { kv, .. }) => {
+                let (first, key, revision) = (next.first, words::blob(&kv.key), kv.mod_revision);
+                return Some((
+                    Rule::SkippedEvents,
+                    format!(
+                        "at revision {first}, and never learns that {key} changed at revision {revision}"
+                    ),
+                ));
+            }
+        };
+        Some((Rule::WatchGap, format!("{how}, and does not read what has changed meanwhile")))
+    }
+
+    /// The first change in the gap that the watch would have delivered, and that no read has seen.
+    fn missed<'m>(&self, model: &'m Model) -> Option<&'m Change> {
+        let Watch { no_put, no_delete, .. } = *self.broken.request;
+        let mut changes = model.changes_in(
+            self.broken.span(),
+            self.broken.position() + 1,
+            (self.next.first - 1).min(model.revision()),
+        );
+        changes.find(|Change { kv, is_delete }| {
+            !(if *is_delete { no_delete } else { no_put })
+                && !self
+                    .reads()
+                    .any(|(span, revision)| span.holds(&kv.key) && kv.mod_revision <= revision)
+        })
+    }
+
+    /// The keys that the application has read, each with the revision.
+    fn reads(&self) -> impl Iterator<Item = (Span<'_>, i64)> {
+        let steps =
+            self.calls.iter().filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
+        steps.filter_map(|step| {
+            let Step::Range { range, revision, .. } = step else { return None };
+            let revision = if range.revision > 0 { range.revision } else { revision };
+            (!range.count_only).then(|| (Span::new(&range.key, &range.range_end), revision))
+        })
+    }
+}

@@ -38,7 +38,7 @@ impl Choice {
     ///
     /// If one is missing.
     pub fn require_programs(&self, scenario: &Loaded) -> Result<(), Usage> {
-        for (_, statement) in scenario.script.statements() {
+        for (line, statement) in scenario.script.statements() {
             let Statement::App { settings, .. } = statement else { continue };
             let Some((_, mut words)) = settings.text("cmd").and_then(split) else { continue };
             let files = settings
@@ -49,9 +49,12 @@ impl Choice {
                 .collect();
             let program = Program { name: words.remove(0), files, ..Program::default() };
             if !settings.has("on") && !program.name.contains("${") {
-                self.inputs
-                    .check(&program)
-                    .map_err(|why| Usage(format!("{}: `{statement}`: {why}", scenario.name)))?;
+                // A profile may stand for options, and then has no lines that the user could see.
+                let place =
+                    if scenario.is_profile() { String::new() } else { format!(", line {line}") };
+                self.inputs.check(&program).map_err(|why| {
+                    Usage(format!("{}{place}: `{statement}`: {why}", scenario.name))
+                })?;
             }
         }
         Ok(())

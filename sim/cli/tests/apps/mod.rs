@@ -1,5 +1,7 @@
 //! Tests of running users' programs as clients, with standard Unix tools and `etcdctl` as examples.
 
+mod sweeps;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 

@@ -52,3 +52,21 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let message = errors.find(|it| it.starts_with(short)).unwrap_or(messages[0]);
     Some((names, (!message.is_empty()).then(|| message.to_owned())))
 }
+
+#[cfg(test)]
+mod tests {
+    /// The files are from Go 1.26 and pytest 9.2.
+    #[test]
+    fn the_first_failed_test_is_named_with_its_whole_message() {
+        let of = |name: &str| {
+            let path = format!("../../tests/fixtures/test-output/{name}.txt");
+            super::summary(&Vec::from_iter(std::fs::read_to_string(path).unwrap().lines())).unwrap()
+        };
+        let go = "TestB/two_words failed: t_test.go:4: got 1 want 2 (also failed: TestC)";
+        assert_eq!([of("go"), of("go-verbose")], [go; 2]);
+        let pytest = "test_t.py::test_a failed: AssertionError: a message that is too long for the \
+                      summary at the end of the output (also failed: test_t.py::test_b)";
+        assert_eq!(of("pytest"), pytest);
+        assert_eq!(super::summary(&["FAILED to connect"]), None);
+    }
+}

@@ -126,9 +126,21 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
         let mut stopping = members.iter().copied().filter(|it| runner.cluster[*it].is_stopping());
         stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
     };
-    let within = bounds::stop(runner.election());
+    let mut within = bounds::stop(runner.election());
     let until = runner.world.now().after(runner.time_limit(within));
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
+    let is_slow = |it: MemberIndex| bounds::slow_stop(&runner.history, it);
+    let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());
+    if let Some(slow) = stopping(runner)
+        && late.copied().all(|it| is_slow(it).is_some())
+        && let Some(work) = is_slow(slow)
+    {
+        let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());
+        runner.omissions.leave_out(&runner.cluster[slow].name, &why);
+        within += bounds::SLOW_STOP;
+        runner
+            .pass_until(until.after(bounds::SLOW_STOP), &mut |runner| stopping(runner).is_none())?;
+    }
     let Some(stuck) = stopping(runner) else { return Ok(()) };
     let name = &runner.cluster[stuck].name;
     let within = within.as_secs();

@@ -87,7 +87,11 @@ pub fn app_event(
         AppEvent::Invoked(name, member, call) => {
             let client = idle.pop_first().unwrap_or_else(|| runner.traffic.new_client());
             app.clients.insert(client);
-            open.insert(name, history.invoke(client, member, call, now));
+            let is_login = matches!(call, Call::Authenticate { .. });
+            let op = history.invoke(client, member, call, now);
+            // The scenario's clients do not get its token.
+            history.operations[op.0 as usize].login = is_login.then_some(op);
+            open.insert(name, op);
         }
         AppEvent::Completed(name, outcome) => {
             let op = open.remove(&name).expect("a call completes once");

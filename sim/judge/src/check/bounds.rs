@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Call, Command, ConcurrencyCall, History, Internals, Retention, Settings, Time,
+    Blob, Call, Command, ConcurrencyCall, History, Internals, MemberIndex, Outcome, Retention,
+    Settings, Time,
 };
 
 use super::support::steps::each_attempt;
@@ -83,6 +84,26 @@ pub(crate) fn request_timeout(settings: &Settings) -> Duration {
 /// has two election timeouts.
 pub fn stop(election: Duration) -> Duration {
     Duration::from_secs(30).max(Duration::from_secs(15) + election * 4)
+}
+
+/// How much longer a stop may take that [`slow_stop`] explains.
+pub const SLOW_STOP: Duration = Duration::from_secs(120);
+
+/// What a member's etcd may have to finish before it stops, beyond the waits that [`stop`] covers.
+pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str> {
+    let process = history.process_at(member, Time::NEVER).filter(|it| it.release.is_some())?;
+    let mut unanswered = history.operations.iter().filter(|it| {
+        it.member == member
+            && process.started <= it.invoked
+            && !matches!(it.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+    });
+    if unanswered.any(|it| matches!(it.call, Call::Compact { physical: true, .. })) {
+        return Some("a physical compaction");
+    }
+    process
+        .flag("corrupt-check-time")
+        .filter(|it| !["0", "0s"].contains(it))
+        .map(|_| "its periodic corruption check")
 }
 
 /// How long a link of so many bytes per second takes to carry all that clients have put.

@@ -69,7 +69,7 @@ impl Activity {
             Activity::Registered => format!("hold {keys} with a lease"),
             Activity::Renewing => "renew a lease".to_owned(),
             Activity::Watching => format!("watch {keys}"),
-            Activity::Calling => "read or write".to_owned(),
+            Activity::Calling => "access keys".to_owned(),
         }
     }
 }

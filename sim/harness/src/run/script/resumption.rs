@@ -5,7 +5,7 @@ use std::time::Duration;
 use detsim_judge::check::activity::shown;
 use detsim_language::ast::Extent;
 use detsim_language::value::show_duration;
-use detsim_record::{Activity, Blob, Call, MemberIndex, Observed, Range, Time};
+use detsim_record::{Activity, Blob, Call, MemberIndex, Observed, Outcome, Range, Time};
 
 use crate::run::calls::range_end;
 use crate::run::runner::Runner;
@@ -33,9 +33,7 @@ pub fn expect_resumption(
     let (until, start) = (since.after(patience), prefix.unwrap_or_default());
     let mut lacking = hosts.to_vec();
     loop {
-        if activity == Activity::Registered {
-            read(runner, start)?;
-        }
+        let is_known = activity != Activity::Registered || read(runner, start)?;
         let (history, period) = (&runner.history, since..runner.world.now());
         lacking.retain(|host| {
             let app = history.app_on(*host).expect("`healed` has checked that");
@@ -49,8 +47,13 @@ pub fn expect_resumption(
                 .met
                 .push(format!("applications {} after the last fault", activity.describe(prefix)));
             return Ok(());
-        } else if period.end >= until {
+        } else if period.end >= until && is_known {
             break;
+        } else if period.end >= until {
+            return Err(Stop::CutShort(
+                "the scenario's client cannot read the registrations: does it need a new `login`?"
+                    .to_owned(),
+            ));
         }
         runner.pass(POLL)?;
     }
@@ -113,10 +116,10 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         .fold(calm, Time::max))
 }
 
-/// Puts the keys with a prefix, and their leases, into the history.
-fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<(), Stop> {
+/// Puts the keys with a prefix, and their leases, into the history. Returns whether it could.
+fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
     let key = Blob::text(if prefix.is_empty() { "\0" } else { prefix });
     let range = Range { key, range_end: range_end(prefix, &Extent::Prefix), ..Range::default() };
     let (via, timeout) = (runner.control().any_ready(None), runner.traffic.timeout());
-    runner.ask(via, Call::Range(range), timeout).map(drop)
+    Ok(matches!(runner.ask(via, Call::Range(range), timeout)?.outcome, Outcome::Ok(_)))
 }

@@ -130,7 +130,7 @@ impl fmt::Display for Baseline {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |it: &Duration| words::duration(it.as_nanos() as u64);
         let mut what = Vec::from_iter((!self.users.is_empty()).then(|| "log in".to_owned()));
-        what.extend(self.ttl.iter().map(|it| format!("get a TTL of {}", time(it))));
+        what.extend(self.ttl.iter().map(|it| format!("get a TTL of {} s", it.as_secs())));
         what.extend(
             self.habits.keys().map(|(activity, prefix)| activity.describe(prefix.as_deref())),
         );

@@ -10,7 +10,7 @@ use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::ast::{Action, Expect, Flag, Statement, Target};
 use detsim_language::value::{Value, show_duration};
 use detsim_language::{Script, Vocabulary, parse};
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Activity, RunRecord, Verdict};
 
 pub use self::baseline::Baseline;
 use super::lineup::Turn;
@@ -21,15 +21,25 @@ use super::{Drawn, Swarm};
 const PHASE: Duration = Duration::from_secs(30);
 /// The longest wait between two faults of a nemesis.
 const PACE: Duration = Duration::from_secs(6);
-/// The password of root, unless an application has another.
+/// The administrator, and its password unless an application has another.
 const ROOT: &str = "root";
 /// In `THEMES`, a restore from a snapshot, which is no nemesis.
 const RESTORE: &str = "restore";
 
+/// The nemeses whose faults have no duration.
+const INSTANT: [&str; 3] = ["reset", "restart", "silent-connection"];
+
 /// Whether a theme can have an effect on the applications.
 type Applies = fn(&Baseline) -> bool;
 const ALWAYS: Applies = |_| true;
-const WRITES: Applies = |it| it.calls.contains("write");
+const CALLS: Applies =
+    |it| !it.lifetimes.is_empty() || it.habits.keys().any(|it| it.0 != Activity::Watching);
+const WRITES: Applies = |it| {
+    it.calls.contains("write")
+        && (!it.lifetimes.is_empty() || it.habits.contains_key(&(Activity::Calling, None)))
+};
+/// A program that ends by itself may not be meant to run twice.
+const IS_SERVICE: Applies = |it| it.lifetimes.is_empty();
 const WATCHES: Applies = |it| it.calls.contains("watch");
 const HAS_LEASE: Applies = |it| it.ttl.is_some();
 
@@ -41,7 +51,7 @@ const THEMES: &[(Applies, &[&str])] = &[
     (HAS_LEASE, &["lease-timeout by=cut length=longer"]),
     (WATCHES, &["broken-watch compact=100%"]),
     (ALWAYS, &["stale-member"]),
-    (|it| it.lifetimes.is_empty(), &["kill targets=app"]),
+    (IS_SERVICE, &["kill targets=app"]),
     (|it| !it.users.is_empty(), &["token-expiry"]),
     (HAS_LEASE, &["lease-timeout by=pause"]),
     (WATCHES, &["broken-watch compact=0%"]),
@@ -53,7 +63,9 @@ const THEMES: &[(Applies, &[&str])] = &[
     (HAS_LEASE, &["lease-timeout length=longer", "lost-answer on=write,lease"]),
     (ALWAYS, &["restart targets=one,leader,all"]),
     (ALWAYS, &["partition shape=app,leader for=1s..15s"]),
-    (ALWAYS, &["lost-answer on=write,lease,watch,read", "reset targets=all clients=100%"]),
+    (CALLS, &["lost-answer on=write,lease,watch,read"]),
+    (ALWAYS, &["reset targets=one,all clients=100%"]),
+    (IS_SERVICE, &["kill targets=app", "lost-answer on=write,lease,watch,read"]),
     (ALWAYS, &[RESTORE]),
 ];
 
@@ -98,29 +110,35 @@ impl AppSwarm<'_> {
 
     /// The scenario of a seed.
     pub fn draw(&self, baseline: &Baseline, seed: u64) -> Drawn {
-        let mut given = Turn::alone(self.profile, seed).expand();
+        let given = Turn::alone(self.profile, seed).expand();
         let stream = &mut Streams::new(seed).stream("swarm/apps");
-        let mut nemeses = self.nemeses(baseline, &given, seed, stream);
-        let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
-        let story = format!("Drawn with seed {seed}. Without faults, {baseline}.");
-        let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
-        if nemeses.contains(&"token-expiry") {
-            add_flag(&mut given.flags, Flag::new("auth-token-ttl", "5"));
-        }
-        let mut lines = self.beginning(given.clone(), baseline, seed, &story);
-
-        let ttl = baseline.ttl.unwrap_or_default();
-        let phase = given.faults.unwrap_or(PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)));
         let lasting =
             Vec::from_iter(app_names(&given).filter(|it| !baseline.lifetimes.contains_key(*it)));
         // Faults must come while a program runs, even if it is done within milliseconds.
-        let life = baseline.lifetimes.values().max().filter(|_| lasting.is_empty());
-        let pace =
-            life.map_or(PACE, |it| PACE.min(*it)).min(phase / 2).max(Duration::from_millis(1));
-        let pace = Duration::from_millis(pace.as_millis() as u64);
+        let life = baseline.lifetimes.values().max().filter(|it| lasting.is_empty() && **it < PACE);
+        let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
+        let mut nemeses = self.nemeses(baseline, &given, (seed, more), stream);
+        let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
+        let story = format!("Drawn with seed {seed}. Without faults, {baseline}.");
+        let restores = nemeses.extract_if(.., |it| *it == RESTORE).count() > 0;
+        let mut setup = given.clone();
+        if nemeses.contains(&"token-expiry") {
+            add_flag(&mut setup.flags, Flag::new("auth-token-ttl", "5"));
+        }
+        let mut lines = self.beginning(setup, baseline, seed, &story);
+
+        let ttl = baseline.ttl.unwrap_or_default();
+        let pace = life.map_or(PACE, |it| Duration::from_millis(it.as_millis() as u64 + 1));
+        let phase = given.faults.unwrap_or(match life {
+            // At that pace, there would be thousands of faults that take no time.
+            Some(_) if nemeses.iter().all(|it| INSTANT.contains(&kind(it))) => 4 * pace,
+            _ => PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)),
+        });
+        let pace = pace.min(phase / 2);
         if restores {
             lines.extend([format!("wait {}", show_duration(pace / 4)), "save backup".to_owned()]);
             lines.push(restore(&given.members, stream.duration(pace / 4, pace / 2)));
+            lines.extend(login(baseline));
         }
         let (every, outage) = (Value::Span(pace / 50, pace), Value::Span(PACE / 2, ttl + 2 * PACE));
         lines.extend(nemeses.iter().map(|it| {
@@ -140,12 +158,12 @@ impl AppSwarm<'_> {
         Drawn { script: self.script(&lines), features, profiles: Vec::new(), fault_phase: Some(0) }
     }
 
-    /// The nemeses of the theme whose turn it is, and for half of the seeds those of others.
+    /// The nemeses of the theme whose turn it is, and of up to `more` others.
     fn nemeses(
         &self,
         baseline: &Baseline,
         given: &ProfileLines,
-        seed: u64,
+        (seed, more): (u64, usize),
         stream: &mut Stream,
     ) -> Vec<&'static str> {
         let is_allowed = |it: &&str| match kind(it) {
@@ -158,7 +176,7 @@ impl AppSwarm<'_> {
         );
         let Some(turn) = seed.checked_rem(themes.len() as u64) else { return Vec::new() };
         let mut nemeses = themes[turn as usize].to_vec();
-        for _ in 0..*stream.weigh(&[(3, 0), (2, 1), (1, 2)]) {
+        for _ in 0..more {
             let more = stream
                 .pick(&themes)
                 .iter()
@@ -223,16 +241,23 @@ fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
 
 /// Creates the applications' users, with all permissions.
 fn authentication(baseline: &Baseline) -> Vec<String> {
-    if baseline.users.is_empty() {
-        return Vec::new();
-    }
-    let (mut users, quoted) =
-        (baseline.users.clone(), |it: &str| Value::Text(it.to_owned()).to_string());
-    let root = quoted(users.entry(ROOT.to_owned()).or_insert(ROOT.to_owned()));
+    let Some(login) = login(baseline) else { return Vec::new() };
+    let mut users = baseline.users.clone();
+    users.entry(ROOT.to_owned()).or_insert(ROOT.to_owned());
     let add = |(user, password): (&String, &String)| {
         format!("user add {0} password={1}\nuser grant {0} root", quoted(user), quoted(password))
     };
-    users.iter().map(add).chain([format!("auth enable\nlogin root password={root}")]).collect()
+    users.iter().map(add).chain(["auth enable".to_owned(), login]).collect()
+}
+
+/// Gets a new token for the scenario's own requests, if they need one.
+fn login(baseline: &Baseline) -> Option<String> {
+    let password = quoted(baseline.users.get(ROOT).map_or(ROOT, String::as_str));
+    (!baseline.users.is_empty()).then(|| format!("login root password={password} timeout=60s"))
+}
+
+fn quoted(text: &str) -> String {
+    Value::Text(text.to_owned()).to_string()
 }
 
 /// Restores the cluster as etcd advises, which loses the writes of some time.
@@ -249,6 +274,7 @@ fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<St
         Vec::from_iter(finite.map(|name| format!("expect {name} exits code=0 within=5m")));
     // Their own assertions may need some time to notice what they have missed.
     lines.extend((!lasting.is_empty()).then(|| Statement::Wait(PHASE).to_string()));
+    lines.extend(login(baseline));
     for ((activity, prefix), count) in baseline.habits.iter().filter(|_| !lasting.is_empty()) {
         let targets = lasting.iter().map(|it| Target::Name((*it).to_owned())).collect();
         let except = Some(lasting.len().saturating_sub(*count) as u64).filter(|it| *it > 0);

@@ -171,9 +171,14 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
             .revision
     };
     let floor = known.floors.before(operation).revision.max(known.log.map_or(0, applied));
+    // Older releases refuse a hash at the compacted revision itself (etcd #16048).
+    let release = known.history.process_of(operation).and_then(|it| it.release);
+    let hashes_compacted = release.is_none_or(|it| (it.minor, it.patch) >= (5, 11));
     // A lock waits, and a stream reads on, at a revision that was the newest when it began.
     let needed = match &operation.call {
-        &Call::HashKv { revision } => revision,
+        &Call::HashKv { revision } => {
+            revision.saturating_add(i64::from(refusal == Refusal::Compacted && hashes_compacted))
+        }
         Call::Range(range) if range.streamed && range.revision > 0 => range.revision,
         // A read at the compacted revision itself is possible.
         Call::Range(range) if range.streamed => floor + i64::from(refusal == Refusal::Compacted),

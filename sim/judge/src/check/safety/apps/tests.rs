@@ -1,12 +1,13 @@
 //! Tests of the application checker, with violations and with near misses.
 
 use detsim_record::{
-    Assertion, Body, Call, Claim, ClientId, Command, Holding, MemberIndex, MemberName, Put,
-    TimedClaim,
+    Assertion, Blob, Body, Call, Claim, ClientId, Command, Holding, MemberIndex, MemberName, Put,
+    TimedClaim, Watch, WatchMessage,
 };
 
 use super::*;
-use crate::check::script::{Script, us};
+use crate::check::script::{Script, begins, ends, put, us};
+use crate::model::Model;
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.
 fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
@@ -96,4 +97,69 @@ fn two_holders_are_told_apart_by_the_first_ones_lease() {
     };
     assert_eq!([rule(4 * S, None), rule(6 * S, Some(7 * S))], ["two-live-holders"; 2]);
     assert_eq!([rule(6 * S, None), rule(8 * S, Some(7 * S))], ["two-holders"; 2]);
+}
+
+#[test]
+fn a_pause_explains_only_an_overlap_that_ends_with_it() {
+    const S: u64 = 1_000_000;
+    let rule = |paused_s: u64, released_s: u64| {
+        let (mut script, id, ttl_s) = (Script::new(), 7, 5);
+        script.ok(1, 2, Call::LeaseGrant { id, ttl_s }, 1, Body::LeaseGrant { id, ttl_s });
+        script.nemesis_event(paused_s * S, 0, &[begins(1, FaultKind::Pause, 0)]);
+        script.nemesis_event(9 * S, 0, &[ends(1)]);
+        let timed = |(at, _, claim)| TimedClaim { earliest: us(at * S), latest: us(at * S), claim };
+        let app = |host, from, to| App {
+            host: Some(MemberIndex(host)),
+            clients: [ClientId(host as u32)].into(),
+            claims: held("x", ((from, 0), (to, 0))).into_iter().map(timed).collect(),
+            ..App::default()
+        };
+        script.history.apps = vec![app(0, 1, released_s), app(1, 7, 20)];
+        check(&script.history, None, &[]).findings.remove(0).rule
+    };
+    assert_eq!(
+        [rule(2, 10), rule(2, 12), rule(6, 10)],
+        ["paused-holder", "two-holders", "two-holders"]
+    );
+}
+
+/// The rules that an application breaks if it watches `k` from revision 2, loses that watch while
+/// `changed` is written at revision 2, and watches again from `start`, perhaps after a read.
+fn resumed(changed: &str, start: i64, read: Option<&str>) -> Vec<String> {
+    let mut script = Script::new();
+    let watch = |script: &mut Script, at, start_revision, revision| {
+        let op = script.invoke(
+            at,
+            Call::Watch(Watch { key: Blob::text("k"), start_revision, ..Watch::default() }),
+        );
+        script.watched(
+            op,
+            at + 1,
+            WatchMessage { created: true, revision, ..WatchMessage::default() },
+        );
+        op
+    };
+    let first = watch(&mut script, 1, 2, 1);
+    script.nemesis_event(3, 0, &[begins(1, FaultKind::Cut, 0)]);
+    script.fail(first, 4, "connection lost");
+    read.into_iter().for_each(|key| _ = script.get(5, 6, key, None, 2));
+    watch(&mut script, 7, start, 2);
+    let (mut model, mut report) = (Model::of(&script.history), Report::new(Checker::App));
+    model.apply(&put(changed, "v")).unwrap();
+    let app = App { clients: (0..3).map(ClientId).collect(), ..App::default() };
+    watches::check(&script.history, &app, Some(&model), &mut report);
+    report.finish().findings.into_iter().map(|it| it.rule).collect()
+}
+
+#[test]
+fn a_resumed_watch_must_leave_out_nothing_that_is_not_read() {
+    assert_eq!(resumed("k", 3, None), ["skipped-events"]);
+    for (changed, start, read) in
+        [("k", 0, None), ("k", 0, Some("other")), ("other", 3, None), ("k", 3, Some("other"))]
+    {
+        assert_eq!(resumed(changed, start, read), ["watch-gap"]);
+    }
+    for (start, read) in [(2, None), (0, Some("k")), (3, Some("k"))] {
+        assert_eq!(resumed("k", start, read), [""; 0]);
+    }
 }

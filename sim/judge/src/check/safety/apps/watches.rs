@@ -82,9 +82,9 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
         let successors = watches.iter().filter(|it| {
             it.span() == broken.span() && ended < it.operation.completed && it.created < exited
         });
-        let Some(next) = successors.min_by_key(|it| it.first) else { continue };
+        let Some(next) = successors.clone().next() else { continue };
         report.count(&[Rule::SkippedEvents, Rule::WatchGap], 1);
-        if next.first <= broken.position() + 1 {
+        if successors.clone().any(|it| it.first <= broken.position() + 1) {
             continue;
         }
         let calls = history
@@ -121,7 +121,7 @@ impl Gap<'_> {
         let span = broken.span();
         let overlaps =
             |(read, _): (Span<'_>, i64)| read.holds(span.start()) || span.holds(read.start());
-        // A revision from one of its own answers is a new beginning that the application has chosen.
+        // A revision from one of its own answers may be a new beginning that the application has chosen.
         let is_chosen = calls
             .iter()
             .filter_map(|it| it.reply())
@@ -132,7 +132,8 @@ impl Gap<'_> {
             }
             _ if next.request.start_revision <= 0 => "from the present",
             _ if broken.is_compacted() => "after the compacted revisions",
-            _ if is_chosen => return None,
+            None if is_chosen => return None,
+            Some(_) if is_chosen => "at the revision of another answer",
             None => "at a later revision than it had reached",
             Some(Change { kv, .. }) => {
                 let (first, key, revision) = (next.first, words::blob(&kv.key), kv.mod_revision);

@@ -89,6 +89,7 @@ impl<'a> Facts<'a> {
                 Completion::Refused(_) | Completion::Failed => {}
             }
         }
+        facts.drop_ambiguous(history);
         facts.observe(history);
         facts.served(history);
         facts
@@ -336,6 +337,19 @@ impl<'a> Facts<'a> {
             {
                 let written = (put.key.clone(), put.value.clone());
                 self.doubtful.insert(written, (key.clone(), token, operation));
+            }
+        }
+    }
+
+    /// A value names its writer only if no other operation may have written it. An application can
+    /// well repeat one.
+    fn drop_ambiguous(&mut self, history: &History) {
+        for operation in &history.operations {
+            for Attempt { put, .. } in attempts(&operation.call) {
+                let written = (put.key.clone(), put.value.clone());
+                if self.doubtful.get(&written).is_some_and(|it| it.2.id != operation.id) {
+                    self.doubtful.remove(&written);
+                }
             }
         }
     }

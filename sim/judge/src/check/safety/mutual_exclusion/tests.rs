@@ -153,6 +153,9 @@ fn a_stale_write_of_unknown_outcome_is_identified_by_its_value() {
     let range = Range { key: Blob::text("shared"), ..Range::default() };
     script.ok(90, 91, Call::Range(range), 7, Body::Range(listed(&[seen])));
     assert_eq!(rules(&script), ["stale-fenced-write", "stale-fenced-write"]);
+    // An application's next holder may well write the same value.
+    script.put(85, 86, "shared", "by 2", 7);
+    assert_eq!(rules(&script), NOTHING);
 }
 
 #[test]

@@ -1,0 +1,42 @@
+#!/bin/bash
+# client.sh HOST TASK [FLAW]: a client of the JSON gateway that needs nothing but bash.
+host=$1 flaw=${3:-}
+
+post() { printf 'POST /v3/%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' "$1" ${#2} "$2"; }
+
+# Sets $answer, which is empty if none came in time.
+call() {
+    answer=
+    { post "$@" >&3 && read -r -d '' -t 2 -u 3 answer; } 3<>"/dev/tcp/$host/2379"
+    [[ $answer == *'"header"'* ]]
+}
+
+register() {
+    until call lease/grant '{"TTL":5}' && [[ $answer =~ \"ID\":\"([0-9]+) ]]; do sleep 1; done
+    lease=${BASH_REMATCH[1]}
+    if [ "$flaw$is_registered" != register-once+ ]; then
+        call kv/put '{"key":"aw==","lease":'"$lease"'}' || return
+    fi
+    is_registered=+
+    while call lease/keepalive '{"ID":'"$lease"'}' && [[ $answer == *TTL* ]]; do sleep 2; done
+    [ "$flaw" != give-up ] || sleep 1h
+}
+
+watch() {
+    local start=0 patience=8
+    if [ "$flaw" != no-list ]; then
+        call kv/range '{"key":"aw=="}' && [[ $answer =~ \"revision\":\"([0-9]+) ]] || return
+        start=$((BASH_REMATCH[1] + 1))
+    fi
+    [ "$flaw" != no-timeout ] || patience=3600
+    {
+        post watch '{"create_request":{"key":"aw==","start_revision":'$start'}}' >&3
+        while read -r -t $patience -u 3 line && [[ $line != *canceled* ]]; do :; done
+    } 3<>"/dev/tcp/$host/2379"
+}
+
+trap '' PIPE
+while :; do
+    "$2"
+    sleep 1
+done

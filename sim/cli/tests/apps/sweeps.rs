@@ -1,0 +1,128 @@
+//! Tests of `sweep --app`, on a shell script with planted flaws.
+
+use super::super::{Workdir, text};
+use super::printed;
+
+/// A folder with the client; `None` if this machine cannot run applications.
+fn workdir(name: &str) -> Option<Workdir> {
+    let workdir = Workdir::new(name);
+    std::fs::write(workdir.0.join("client.sh"), include_str!("client.sh")).unwrap();
+    printed(
+        &workdir,
+        "cluster n1\napp a cmd=\"sleep 1\"\nstart all a\nexpect a exits\ncheck all\n",
+        "",
+    )
+    .map(|_| workdir)
+}
+
+/// Requires an exit code and some texts of a sweep. Returns all that it printed.
+#[track_caller]
+fn sweep(workdir: &Workdir, arguments: &[&str], code: i32, expected: &[&str]) -> String {
+    let output = workdir.run(&[&["sweep", "--shrink=0s"], arguments].concat());
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    assert!(
+        output.status.code() == Some(code) && expected.iter().all(|it| printed.contains(it)),
+        "{}: {printed}",
+        output.status
+    );
+    printed
+}
+
+fn client(task: &str) -> String {
+    format!("--app=bash client.sh ${{n1.host}} {task}")
+}
+
+#[test]
+fn sound_clients_survive_the_faults_that_are_aimed_at_them() {
+    let Some(workdir) = workdir("sound-clients") else { return };
+    for (task, met) in [
+        (
+            "register",
+            [
+                "\na partition longer than its TTL ",
+                "\na pause shorter than its TTL ",
+                "\na restored cluster ",
+            ],
+        ),
+        (
+            "watch",
+            [
+                "\na compaction past its watch ",
+                "\na silent connection ",
+                "\na member without a leader ",
+            ],
+        ),
+    ] {
+        sweep(
+            &workdir,
+            &[&client(task), "--seeds=1..16", "--restore", "--fail-on-warnings"],
+            0,
+            &met,
+        );
+    }
+}
+
+#[test]
+fn each_flaw_is_noticed_without_an_assertion() {
+    let Some(workdir) = workdir("flawed-clients") else { return };
+    for (task, seeds, warning) in [
+        (
+            "register register-once",
+            "--seeds=1..2",
+            "warning app/not-registered: a1 does not hold \"k\"",
+        ),
+        (
+            "watch no-list",
+            "--seeds=1..2",
+            "warning app/watch-gap: a1 resumes its watch on k from the present",
+        ),
+        ("watch no-timeout", "--seeds=7..7", "warning app/not-watching: a1 does not watch \"k\""),
+    ] {
+        sweep(&workdir, &[&client(task), seeds], 0, &[warning]);
+    }
+    let failing = [&client("register give-up"), "--seeds=1..1", "--fail-on-warnings", "--out=out"];
+    sweep(&workdir, &failing, 3, &["liveness app/not-registered", "replay out/app-1.scenario"]);
+    for file in ["out/app-1.scenario", "out/app-1.plan"] {
+        assert_eq!(workdir.run(&["replay", file]).status.code(), Some(3));
+    }
+}
+
+#[test]
+fn a_plan_loses_the_same_answers_as_its_nemesis() {
+    let Some(workdir) = workdir("lost-answers") else { return };
+    let scenario = "cluster n1 n2 n3\napp a cmd=\"bash client.sh ${n1.host} register give-up\"\n\
+                    start all a\nnemesis lost-answer on=write,lease every=1ms\nrun 20s\nheal\n\
+                    expect a renewing\nexpect a calling\ncheck all\n";
+    let printed = printed(&workdir, scenario, "--out out").unwrap();
+    assert!(
+        printed.contains("app/not-renewing") && printed.contains("app/not-calling"),
+        "{printed}"
+    );
+    let [drawn, planned] = ["it.scenario", "out/it-1.plan"].map(|file| {
+        let output = text(&workdir.run(&["replay", file, "--seed=1", "--json"]).stdout);
+        serde_json::from_str::<serde_json::Value>(&output).unwrap()["trace_hash"].take()
+    });
+    assert!(drawn.is_string() && drawn == planned);
+}
+
+#[test]
+fn a_sweep_says_when_it_has_not_tested_its_application() {
+    let Some(workdir) = workdir("untested-clients") else { return };
+    sweep(&workdir, &["--app=no-such-program"], 2, &["there is no executable no-such-program"]);
+    sweep(&workdir, &["--app=sleep 1h", "--seeds=1..2"], 6, &["a1 never got an answer from etcd"]);
+    sweep(&workdir, &["--app=false", "--seeds=1..1"], 4, &["app without faults"]);
+    let lines = "cluster n1 n2 n3\napp a cmd=\"bash client.sh ${n1.host} watch\"\n";
+    let none = "no fault was injected while an application ran";
+    std::fs::write(
+        workdir.0.join("it.scenario"),
+        format!("{lines}start all a\nrun 9s\ncheck all\n"),
+    )
+    .unwrap();
+    sweep(&workdir, &["it.scenario", "--seeds=1..1"], 0, &[none]);
+    std::fs::write(workdir.0.join("it.scenario"), format!("profile\n{lines}start a\nrun 20s\n"))
+        .unwrap();
+    assert!(
+        !sweep(&workdir, &["it.scenario", "--seeds=1..1"], 0, &["\na broken watch "])
+            .contains(none)
+    );
+}

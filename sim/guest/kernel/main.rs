@@ -36,6 +36,7 @@ mod turns;
 
 use self::machine::cpu::Cpu;
 use self::parts::breakpoints::Breakpoints;
+use self::parts::clock::{CLOCK_REALTIME, SECOND};
 use self::parts::cores::Cores;
 use self::parts::descriptors::Descriptions;
 use self::parts::files::{FileCalls, Files};
@@ -49,6 +50,7 @@ use self::parts::readiness::PollCalls;
 use self::parts::scheduler::Scheduler;
 use self::parts::sockets::{SocketCalls, Sockets};
 use self::parts::spaces::Spaces;
+use self::parts::spaces::segments::{SegmentCalls, Segments};
 use self::parts::stalls::Stalls;
 use self::parts::timers::Timers;
 use self::parts::world::World;
@@ -67,6 +69,7 @@ struct Kernel {
     breakpoints: Breakpoints,
     processes: Processes,
     spaces: Spaces,
+    segments: Segments,
     timers: Timers,
     descriptions: Descriptions,
     pollers: Pollers,
@@ -103,6 +106,17 @@ impl Kernel {
             sockets,
             timers,
             is_minimal,
+        }
+    }
+
+    fn segment_calls(&mut self) -> SegmentCalls<'_> {
+        SegmentCalls {
+            segments: &mut self.segments,
+            files: &mut self.files,
+            space: self.spaces.current_mut(),
+            process: self.processes.current().id(),
+            user: self.processes.current().user(),
+            now: self.scheduler.clock().reading(CLOCK_REALTIME) / SECOND,
         }
     }
 

@@ -65,7 +65,8 @@ impl Kernel {
         let input = host::File::open(input);
         let output = host::File::open_for_writing(output);
         let memory = self.spaces.current().memory();
-        let mapped = self.files.inodes_to_copy(memory).filter(|_| !baton::is_shared());
+        let shares_memory = baton::is_shared() || !self.segments.is_empty();
+        let mapped = self.files.inodes_to_copy(memory).filter(|_| !shares_memory);
         let (Ok(input), Ok(output), Some(mapped)) = (input, output, mapped) else {
             return Some(0);
         };

@@ -72,6 +72,10 @@ impl Kernel {
             MREMAP => self.mremap(arguments),
             MSYNC => self.msync(a, c),
             MINCORE => self.spaces.current().memory().mincore(a, b, c),
+            SHMGET => self.segment_calls().shmget(a as u32, b, c as u32),
+            SHMAT => self.segment_calls().shmat(a as u32, b, c as u32),
+            SHMDT => self.segment_calls().shmdt(a),
+            SHMCTL => self.segment_calls().shmctl(a as u32, b as u32, c),
             _ => self.dispatch_transfer(number, arguments),
         }
     }

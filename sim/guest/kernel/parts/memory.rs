@@ -140,6 +140,14 @@ impl Memory {
         Some((**region.inode.as_ref()?, region.offset + (address - start)))
     }
 
+    /// What is left of a mapping that has put the first page of an inode at this address.
+    pub fn pieces(&self, inode: u64, address: u64) -> Vec<Range<u64>> {
+        let pieces = self.regions.range(address..).filter(|(start, region)| {
+            region.inode.as_deref() == Some(&inode) && region.offset == *start - address
+        });
+        pieces.map(|(start, region)| *start..region.end).collect()
+    }
+
     /// The inodes that are mapped, except for libraries, each with whether its mapping is shared.
     pub fn mapped_inodes(&self) -> impl Iterator<Item = (u64, bool)> {
         let regions = self.regions.iter().filter(|(start, _)| !LIBRARIES.contains(start));

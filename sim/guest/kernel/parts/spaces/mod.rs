@@ -3,6 +3,7 @@
 
 mod generated;
 mod loader;
+pub mod segments;
 
 use alloc::rc::Rc;
 use alloc::vec::Vec;

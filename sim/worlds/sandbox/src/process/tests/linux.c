@@ -23,6 +23,7 @@
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/sendfile.h>
+#include <sys/shm.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <sys/time.h>
@@ -291,13 +292,60 @@ static void own_process(void) {
     setrlimit(RLIMIT_NOFILE, &(struct rlimit){3, 3}), SHOW(dup(1));
 }
 
+static struct shmid_ds segment;
+static long attachments(int id) { return shmctl(id, IPC_STAT, &segment) ?: segment.shm_nattch; }
+
+static void segment_keys(void) {
+    // Natively, all processes of the machine share the keys.
+    int key = 0x5e000000 + getpid();
+    SHOW(shmget(key, 1, 0600)), SHOW(shmget(key, 0, IPC_CREAT | 0600)), SHOW(shmget(key, -1, IPC_CREAT | 0600));
+    int id = shmget(key, 100, IPC_CREAT | IPC_EXCL | 0640);
+    SHOW(shmget(key, 0, 0) == id), SHOW(shmget(key, 100, IPC_CREAT) == id), SHOW(shmget(key, 101, 0)), SHOW(shmget(key, 1, IPC_CREAT | IPC_EXCL));
+    SHOW(attachments(id)), SHOW(segment.shm_segsz), SHOW(segment.shm_perm.mode), SHOW(segment.shm_perm.__key == key);
+    SHOW(segment.shm_perm.uid == getuid()), SHOW(segment.shm_cpid == getpid()), SHOW(segment.shm_lpid), SHOW(segment.shm_atime);
+    reap(CHILD(strcpy(shmat(shmget(key, 0, 0), 0, 0), "outlives its writer")), 0);
+    segment.shm_perm.mode = 0400, SHOW(shmctl(id, IPC_SET, &segment)), SHOW(shmctl(id, 99, &segment));
+    SHOW(!getuid() || (shmat(id, 0, 0) == (void *)-1 && errno == EACCES));
+    char *text = shmat(id, 0, SHM_RDONLY);
+    SHOW(shmctl(id, IPC_RMID, 0)), puts(text), SHOW(shmget(key, 0, 0));
+    SHOW(attachments(id)), SHOW(segment.shm_perm.mode), SHOW(segment.shm_perm.__key), SHOW(segment.shm_lpid == getpid());
+    SHOW(shmdt(text)), SHOW(attachments(id)), SHOW(shmat(id, 0, 0)), SHOW(shmctl(id, IPC_RMID, 0));
+}
+
+static void segment_addresses(void) {
+    int id = shmget(IPC_PRIVATE, 3 * 4096, 0600);
+    char *one = shmat(id, 0, 0), *two = shmat(id, 0, SHM_RDONLY);
+    shmctl(id, IPC_RMID, 0), one[5000] = 7, SHOW(two[5000]);
+    SHOW(WTERMSIG(reap(CHILD(prctl(PR_SET_DUMPABLE, 0), *two = 1), 0)));
+    SHOW(shmat(id, two, 0)), SHOW(shmat(id, 0, SHM_REMAP)), SHOW(shmat(id, two, SHM_REMAP) == two), SHOW(attachments(id));
+    SHOW(shmdt(two + 1)), SHOW(shmdt(two + 4096)), SHOW(shmdt(two)), SHOW(shmdt(two));
+    SHOW(shmat(id, two + 1, 0)), SHOW(shmat(id, two + 1, SHM_RND) == two);
+    munmap(two + 4096, 4096), SHOW(attachments(id)), SHOW(shmdt(two)), SHOW(attachments(id));
+    SHOW(shmdt(mmap(0, 1, PROT_READ, MAP_SHARED | MAP_ANONYMOUS, -1, 0)));
+    munmap(one, 3 * 4096), SHOW(attachments(id));
+}
+
+static void segment_attachments(void) {
+    int id = shmget(IPC_PRIVATE, sizeof(sem_t), 0600);
+    sem_t *ready = shmat(id, 0, 0);
+    shmctl(id, IPC_RMID, 0), sem_init(ready, 1, 0);
+    int child = CHILD(usleep(10000), sem_post(shmat(id, 0, 0)), pause());
+    sem_wait(ready), SHOW(attachments(id));
+    // A zombie has none.
+    kill(child, SIGKILL), waitid(P_PID, child, &(siginfo_t){}, WEXITED | WNOWAIT), SHOW(attachments(id));
+    pair(SOCK_STREAM), child = CHILD(dup2(ends[1], 0), dup2(ends[1], 1), execl("/bin/sh", "sh", "-c", "echo; read line", NULL));
+    read(ends[0], buffer, 1), SHOW(attachments(id)), kill(child, SIGKILL);
+    child = CHILD(pause()), shmdt(ready), SHOW(attachments(id));
+    kill(child, SIGKILL), reap(child, 0), SHOW(attachments(id));
+}
+
 int main(int count, char **arguments) {
     setvbuf(stdout, 0, _IOLBF, 0), first = pthread_self();
 #define CASE(name) count < 2 ? (void)puts(#name) : strcmp(arguments[1], #name) ? (void)0 : name()
     CASE(shared_offset), CASE(socket_timeouts), CASE(interrupted_read), CASE(restarted_read), CASE(rounding);
     CASE(whole_transfers), CASE(pipes), CASE(children), CASE(groups), CASE(execution), CASE(waiting_for_signals);
     CASE(readiness), CASE(links_and_modes), CASE(record_locks), CASE(shared_mappings), CASE(unix_sockets);
-    CASE(tcp), CASE(udp), CASE(own_process);
+    CASE(tcp), CASE(udp), CASE(own_process), CASE(segment_keys), CASE(segment_addresses), CASE(segment_attachments);
     if (count > 1) CASE(executed);
     return 0;
 }

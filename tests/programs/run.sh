@@ -20,7 +20,7 @@ failed=()
 
 declare -A needs=(
     [etcd3gw]=python [aetcd]=python [faulty-proxy]=python [node]=node [java]=java
-    [coredns]="python coredns" [kine]="python kine" [grpc-proxy]="python etcd"
+    [coredns]="python coredns" [kine]="python kine" [grpc-proxy]="python etcd" [haproxy]=python
 )
 declare -A inputs=([python]=requirements.txt [node]=package.json [java]="pom.xml Counter.java")
 

@@ -94,6 +94,7 @@ impl Kernel {
                 self.entropy = Entropy::new(seed);
             }
             Event::Boot { program } => {
+                self.cores = Cores::without_costs(program.cpus);
                 self.program = program;
                 self.start_first_process();
                 let refused = entry::trap(!self.program.patched);

@@ -2,8 +2,9 @@
 //!
 //! They take turns. The world sends a batch of [`Event`]s that ends with `Run`. The guest runs its
 //! threads for at most [`QUANTUM_NS`] of virtual time, and answers with a batch of [`Call`]s, each
-//! with its time, that ends with `Yield`, `Exit` or `Unsupported`. A batch is its length in four
-//! bytes, and then its messages. Times are nanoseconds of virtual time unless said otherwise.
+//! with its time, that ends with `Yield`, `Exit`, `Unsupported` or `Spins`. A batch is its length
+//! in four bytes, and then its messages. Times are nanoseconds of virtual time unless said
+//! otherwise.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -229,6 +230,8 @@ messages! {
         pub hostname: String,
         /// The address of its host.
         pub ip: u32,
+        /// How many processors it sees unless computing takes time; 1 to 64.
+        pub cpus: u32,
         /// Every system call takes the slow path of a signal. That must not change the run.
         pub always_traps: bool,
         /// The instructions that are patched, so that the host need not trap them. That must not
@@ -462,6 +465,9 @@ messages! {
         Executed { process: u32, arguments: Vec<String> } = 23,
         /// A process of a sidecar has ended.
         Ended { process: u32, has_failed: bool } = 24,
+        /// A thread spins, so the program cannot go on. `maps` is the `/proc/self/maps` of its real
+        /// process.
+        Spins { stack: Vec<u64>, maps: String } = 25,
     }
 
     /// A request that concerns the real machine, and so is no part of a run.

@@ -61,6 +61,8 @@ pub struct Program {
     pub files: Vec<String>,
     /// The member on whose host it runs, if it is a sidecar.
     pub on: Option<MemberIndex>,
+    /// How many processors it sees in a simulated world, if its statement says so.
+    pub cpus: Option<u32>,
 }
 
 impl Program {

@@ -5,7 +5,7 @@ use super::ast::{Action, Target};
 use super::value::{Parameter, ValueType, parameter};
 
 /// The parameters of `app`.
-pub const PARAMETERS: [Parameter; 5] = [
+pub const PARAMETERS: [Parameter; 6] = [
     parameter(
         "cmd",
         ValueType::Text,
@@ -13,6 +13,7 @@ pub const PARAMETERS: [Parameter; 5] = [
     ),
     parameter("files", ValueType::Text, "the files that the program reads, separated by commas"),
     parameter("restart", ValueType::Duration, "restarts the program this long after it exits"),
+    parameter("cpus", ValueType::Count, "how many processors it sees in a simulated world"),
     parameter("on", ValueType::Text, "the member on whose host it runs, as root"),
     parameter(
         "retry",

@@ -53,6 +53,46 @@ fn a_command_that_tests_nothing_is_named_with_its_line() {
 }
 
 #[test]
+fn an_application_sees_as_many_processors_as_it_is_given() {
+    let workdir = Workdir::new("cpus");
+    let script = "echo $(nproc)/$(getconf _NPROCESSORS_CONF)/$(grep -c ^processor /proc/cpuinfo)";
+    for (setting, log, expected) in [
+        ("", "2/2/2", " 1  passed"),
+        ("cpus=1", "1/1/1", " 1  passed"),
+        ("cpus=64", "64/64/64", " 1  passed"),
+        ("cpus=0", "none", "`cpus=` must be from 1 to 64"),
+    ] {
+        let scenario = format!(
+            "cluster n1\napp a cmd=\"sh -c '{script}'\" {setting}\nstart all a\n\
+             expect a exits code=0 log={log}\n"
+        );
+        assert_prints(&workdir, &scenario, "", expected);
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_child_that_spins_is_named_with_its_place_and_a_remedy() {
+    let workdir = Workdir::new("spinning");
+    std::fs::write(workdir.0.join("spin.c"), include_str!("spin.c")).unwrap();
+    let mut cc = std::process::Command::new("cc");
+    cc.args(["-s", "-pthread", "-o", "spin", "spin.c"]).current_dir(&workdir.0);
+    assert!(cc.status().unwrap().success());
+    let scenario = |arguments: &str, setting: &str| {
+        format!(
+            "cluster n1\napp a cmd=\"sh -c './spin {arguments} && echo done'\" {setting}\n\
+             start all a\nexpect a exits code=0 log=done\n"
+        )
+    };
+    for (arguments, place) in [("", "spin at offset 0x"), ("lock", "pthread_spin_lock of lib")] {
+        let Some(printed) = printed(&workdir, &scenario(arguments, ""), "") else { return };
+        let parts = [" 1  undecided", &format!("(in {place}"), "try `cpus=1`"];
+        assert!(parts.iter().all(|it| printed.contains(it)), "{printed}");
+    }
+    assert_prints(&workdir, &scenario("", "cpus=1"), "", " 1  passed");
+}
+
+#[test]
 fn a_gap_of_the_sandbox_is_neither_blamed_on_the_program_nor_green() {
     let workdir = Workdir::new("refused-apps");
     std::fs::write(workdir.0.join("hidden"), "").unwrap();

@@ -19,7 +19,7 @@ use crate::abi::{
     SIGSYS, SIGTRAP, SIGVTALRM, sys,
 };
 use crate::layout::KERNEL;
-use crate::parts::world::give_up;
+use crate::parts::world::{give_up, give_up_spinning};
 use crate::protocol::{CPUID, RDTSC, SYSCALL};
 
 /// A thread that computes for this many seconds without entering the kernel is taken to spin.
@@ -182,8 +182,7 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
     let at = registers[register::RIP];
     if u64::from(signal) == SIGVTALRM {
         if QUIET_SECONDS.fetch_add(1, Relaxed) >= SPIN_SECONDS {
-            let what = "preempt a thread that spins without a system call or a clock read";
-            give_up(what.into(), backtrace(registers).collect());
+            give_up_spinning(backtrace(registers).collect());
         }
     } else if at == user::load_or_zero as *const () as u64 {
         // Past its one load, which is three bytes long.

@@ -96,6 +96,15 @@ impl File {
         unsafe { call(sys::PREAD64, arguments) }.unwrap_or(0) as usize
     }
 
+    pub fn read_all(&self) -> Vec<u8> {
+        let mut content = Vec::new();
+        let mut buffer = [0; 4096];
+        while let count @ 1.. = self.read_at(content.len() as u64, &mut buffer) {
+            content.extend(&buffer[..count]);
+        }
+        content
+    }
+
     /// The first offset from this one on that is in no hole.
     pub fn next_data(&self, offset: u64) -> Option<u64> {
         const SEEK_DATA: u64 = 3;

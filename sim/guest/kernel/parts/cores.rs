@@ -18,9 +18,6 @@ use crate::protocol::Processor;
 /// runs, so a lock that it takes and releases meanwhile holds nobody up.
 const CALLS_MAX: i64 = 400;
 
-/// The number of processors that a program sees unless computing takes time.
-const PROCESSORS: u32 = 2;
-
 #[derive(Default)]
 pub struct Cores {
     costs: Processor,
@@ -30,6 +27,11 @@ pub struct Cores {
 }
 
 impl Cores {
+    /// Cores on which computing takes no time.
+    pub fn without_costs(cores: u32) -> Cores {
+        Cores { costs: Processor { cores, ..Processor::default() }, ..Cores::default() }
+    }
+
     /// Patches the functions that are to be counted.
     pub fn new(mut costs: Processor, patches: &mut Patches) -> Cores {
         for function in core::mem::take(&mut costs.functions) {
@@ -46,7 +48,7 @@ impl Cores {
 
     /// How many processors the program sees.
     pub fn count(&self) -> u32 {
-        if self.free_at.is_empty() { PROCESSORS } else { self.costs.cores }
+        self.costs.cores
     }
 
     /// The nanoseconds for the bytes that a system call with this result has moved.

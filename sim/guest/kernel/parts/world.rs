@@ -112,7 +112,17 @@ impl World {
 
 /// Ends the guest, because the sandbox "cannot `what`". It needs none of the kernel's state.
 pub fn give_up(what: String, stack: Vec<u64>) -> ! {
-    send_alone(&Call::Unsupported { what, stack });
+    end_with(&Call::Unsupported { what, stack })
+}
+
+/// Ends the guest, because the thread with this stack spins.
+pub fn give_up_spinning(stack: Vec<u64>) -> ! {
+    let maps = host::File::open("/proc/self/maps").map(|file| file.read_all()).unwrap_or_default();
+    end_with(&Call::Spins { stack, maps: String::from_utf8_lossy(&maps).into() })
+}
+
+fn end_with(call: &Call) -> ! {
+    send_alone(call);
     // A last question must not earn the world a SIGPIPE.
     protocol::receive(&mut Vec::new(), |to| host::read(0, to));
     host::exit(1)

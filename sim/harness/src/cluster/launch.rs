@@ -115,7 +115,8 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');
     let files = files.map(str::to_owned).collect();
-    Program { name: arguments.remove(0), arguments, environment, files, on: None }
+    let cpus = settings.number("cpus").map(|count| count as u32);
+    Program { name: arguments.remove(0), arguments, environment, files, on: None, cpus }
 }
 
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.

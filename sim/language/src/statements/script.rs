@@ -334,6 +334,9 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
     if settings.duration("restart").is_some_and(|it| it.is_zero()) {
         return Err("`restart=` must be more than zero".to_owned());
     }
+    if settings.number("cpus").is_some_and(|it| !(1..=64).contains(&it)) {
+        return Err("`cpus=` must be from 1 to 64".to_owned());
+    }
     match settings.text("on") {
         Some(host) if !parser.members.iter().any(|it| it == host) => {
             let members = parser.members.join(", ");

@@ -112,6 +112,7 @@ impl<W: OnKernel> WithApps<W> {
             environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),
             files,
             is_tapped: true,
+            cpus: program.cpus,
             ..Command::default()
         })
     }

@@ -8,6 +8,7 @@ mod dns;
 mod files;
 mod script;
 mod sockets;
+mod spinning;
 #[cfg(test)]
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod tests;
@@ -50,6 +51,9 @@ const QUIT_TURNS: u64 = 20_000;
 /// The port at which a sidecar would take the place of its member.
 const CLIENT_PORT: u16 = 2379;
 
+/// How many processors a program sees by default.
+const CPUS: u32 = 2;
+
 /// Where guests find their certificates.
 pub const CERTIFICATES: &str = "etc/etcd";
 
@@ -83,6 +87,8 @@ pub struct Command {
     pub is_tapped: bool,
     /// How long it waits before its first instruction, unless it gets a signal.
     pub delay: Duration,
+    /// How many processors it sees, if not `CPUS`.
+    pub cpus: Option<u32>,
     /// What its computing costs, if that takes time.
     pub processor: Option<protocol::Processor>,
 }
@@ -110,7 +116,8 @@ impl Command {
         let (ip, hostname) = (kernel.addresses(host)[0], self.hostname.clone().unwrap_or_default());
         let mut tree =
             Tree::new(kernel.disk(host).mount(), self.userland.clone(), self.inputs.clone());
-        let of_host = self.userland.iter().flat_map(|_| layout::files(&hostname, ip));
+        let cpus = self.cpus.unwrap_or(CPUS);
+        let of_host = self.userland.iter().flat_map(|_| layout::files(&hostname, ip, cpus));
         for (path, text) in dns::FILES.map(|it| (it.0, it.1.to_owned())).into_iter().chain(of_host)
         {
             tree.put(path.to_owned(), text.into());
@@ -149,6 +156,7 @@ impl Command {
             environment: defaults.chain(self.environment.clone()).collect(),
             hostname,
             ip: ip.to_bits(),
+            cpus,
             always_traps: self.always_traps,
             patched,
         };
@@ -219,6 +227,8 @@ pub struct Process {
     refused: BTreeSet<String>,
     /// Its stacks may be those of another program.
     has_executed: bool,
+    /// It is an application that sees several processors.
+    may_have_fewer_cpus: bool,
     /// It has a writable shared mapping of a file.
     stores: bool,
 }
@@ -233,6 +243,7 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let (files, booted) = command.for_guest(kernel, host)?;
         let program = PathBuf::from(&booted.executable.real_path);
+        let may_have_fewer_cpus = !booted.is_minimal && booted.cpus > 1;
         let boot = protocol::Event::Boot { program: booted };
         let ready = kernel.now() + command.delay;
         let compute =
@@ -260,6 +271,7 @@ impl Process {
             files,
             refused: BTreeSet::new(),
             has_executed: false,
+            may_have_fewer_cpus,
             stores: false,
         };
         process.arm(kernel);
@@ -345,7 +357,9 @@ impl Process {
     /// Sends the program SIGQUIT, and returns what it then writes to standard error. It runs alone,
     /// and none of its calls is performed. It must get no event afterwards.
     pub fn quit(&mut self, kernel: &Kernel) -> String {
-        let is_end = |it: &Call| matches!(it, Call::Exit { .. } | Call::Unsupported { .. });
+        let is_end = |it: &Call| {
+            matches!(it, Call::Exit { .. } | Call::Unsupported { .. } | Call::Spins { .. })
+        };
         let (clocks, mut printed) = (kernel.clocks(self.host), Vec::new());
         self.guest.post(&protocol::Event::Signal { number: SIGQUIT });
         // A guest is up to a quantum ahead of the kernel.
@@ -405,7 +419,10 @@ impl Process {
         }
         self.step_at = Time::NEVER;
         while let Some((_, call)) = self.calls.pop_front_if(|(at, _)| *at <= now.0) {
-            kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
+            // Where in its loop a thread is interrupted depends on the real machine.
+            if !matches!(call, Call::Spins { .. }) {
+                kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
+            }
             self.perform(kernel, call, reports);
         }
         let has_ended = matches!(reports.last(), Some(Report::Exited(_) | Report::Unsupported(..)));
@@ -459,6 +476,10 @@ impl Process {
                     what,
                     if self.has_executed { Vec::new() } else { stack },
                 ));
+            }
+            Call::Spins { stack, maps } => {
+                let what = spinning::describe(&stack, &maps, self.may_have_fewer_cpus);
+                self.perform(kernel, Call::Unsupported { what, stack: Vec::new() }, reports);
             }
             Call::Refused { what } => self.files.tree.refusals.push(what),
             Call::WriteBack { inode, offset, bytes } => {

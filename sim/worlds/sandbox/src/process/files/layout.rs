@@ -120,7 +120,8 @@ impl Userland {
 }
 
 /// The files that describe an application's host.
-pub fn files(hostname: &str, ip: Ipv4Addr) -> [(&'static str, String); 7] {
+pub fn files(hostname: &str, ip: Ipv4Addr, cpus: u32) -> [(&'static str, String); 7] {
+    let cpus = if cpus == 1 { "0\n".to_owned() } else { format!("0-{}\n", cpus - 1) };
     let accounts = [("root", 0), ("etcd", 999), ("detsim", USER), ("nobody", 65_534)];
     [
         ("etc/group", accounts.map(|(name, id)| format!("{name}:x:{id}:\n")).concat()),
@@ -131,7 +132,7 @@ pub fn files(hostname: &str, ip: Ipv4Addr) -> [(&'static str, String); 7] {
         ("etc/hostname", format!("{hostname}\n")),
         ("etc/hosts", format!("127.0.0.1 localhost\n{ip} {hostname}\n")),
         ("etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n".to_owned()),
-        ("sys/devices/system/cpu/online", "0-1\n".to_owned()),
-        ("sys/devices/system/cpu/possible", "0-1\n".to_owned()),
+        ("sys/devices/system/cpu/online", cpus.clone()),
+        ("sys/devices/system/cpu/possible", cpus),
     ]
 }

@@ -326,17 +326,17 @@ static void segment_addresses(void) {
 }
 
 static void segment_attachments(void) {
-    int id = shmget(IPC_PRIVATE, sizeof(sem_t), 0600);
-    sem_t *ready = shmat(id, 0, 0);
-    shmctl(id, IPC_RMID, 0), sem_init(ready, 1, 0);
-    int child = CHILD(usleep(10000), sem_post(shmat(id, 0, 0)), pause());
-    sem_wait(ready), SHOW(attachments(id));
+    int made = shmget(IPC_PRIVATE, sizeof(sem_t), 0600);
+    sem_t *ready = shmat(made, 0, 0);
+    shmctl(made, IPC_RMID, 0), sem_init(ready, 1, 0);
+    int child = CHILD(usleep(10000), sem_post(shmat(made, 0, 0)), pause());
+    sem_wait(ready), SHOW(attachments(made));
     // A zombie has none.
-    kill(child, SIGKILL), waitid(P_PID, child, &(siginfo_t){}, WEXITED | WNOWAIT), SHOW(attachments(id));
+    kill(child, SIGKILL), waitid(P_PID, child, &(siginfo_t){}, WEXITED | WNOWAIT), SHOW(attachments(made));
     pair(SOCK_STREAM), child = CHILD(dup2(ends[1], 0), dup2(ends[1], 1), execl("/bin/sh", "sh", "-c", "echo; read line", NULL));
-    read(ends[0], buffer, 1), SHOW(attachments(id)), kill(child, SIGKILL);
-    child = CHILD(pause()), shmdt(ready), SHOW(attachments(id));
-    kill(child, SIGKILL), reap(child, 0), SHOW(attachments(id));
+    read(ends[0], buffer, 1), SHOW(attachments(made)), kill(child, SIGKILL);
+    child = CHILD(pause()), shmdt(ready), SHOW(attachments(made));
+    kill(child, SIGKILL), reap(child, 0), SHOW(attachments(made));
 }
 
 int main(int count, char **arguments) {

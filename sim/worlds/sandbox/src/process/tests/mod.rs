@@ -10,7 +10,6 @@ use detsim_kernel::disk::Fault;
 use detsim_kernel::net::LinkQuality;
 
 use super::*;
-use crate::symbols::Symbols;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -382,24 +381,23 @@ fn stalls_delay_threads() {
 }
 
 /// What the sandbox cannot do for a program, and in which function.
-fn refusal(program: &Path, arguments: &str) -> (String, Option<String>) {
+fn refusal(program: &Path, arguments: &str) -> String {
     let mut hosts = Hosts::new(1);
     let host = hosts
         .start_command(arguments, Command { program: program.to_owned(), ..Command::default() });
     hosts.pass(SECOND);
-    let Some(Report::Unsupported(what, stack)) = &hosts.guests[host.0].end else {
+    let Some(Report::Unsupported(what, _)) = &hosts.guests[host.0].end else {
         panic!("{arguments} ends with {:?}", hosts.guests[host.0].end)
     };
-    (what.clone(), Symbols::of(program).names(stack).next().map(str::to_owned))
+    what.clone()
 }
 
 #[test]
 fn a_call_that_the_sandbox_lacks_is_named() {
     need_sandbox!();
-    assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve the system call `msgget`");
+    assert_eq!(refusal(&DYNAMIC, "unknown"), "serve the system call `msgget`");
     assert!(
         refusal(&DYNAMIC, "pointer")
-            .0
             .starts_with("serve the system call `uname` with the bad pointer")
     );
 }
@@ -407,9 +405,9 @@ fn a_call_that_the_sandbox_lacks_is_named() {
 #[test]
 fn a_thread_that_spins_is_given_up_with_its_function() {
     need_sandbox!();
-    let (what, function) = refusal(&DYNAMIC, "spin");
+    let what = refusal(&DYNAMIC, "spin");
     assert!(what.starts_with("preempt a thread that spins"));
-    assert_eq!(function.unwrap(), "spin_for_ever");
+    assert!(what.contains("(in spin_for_ever of ") && !what.contains("cpus="), "{what}");
 }
 
 #[test]
@@ -418,7 +416,7 @@ fn a_program_for_another_machine_or_half_of_one_is_refused() {
     let (mut bytes, path) = (std::fs::read(&*DYNAMIC).unwrap(), DYNAMIC.with_extension("other"));
     let why = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
-        refusal(&path, "race").0.rsplit_once(": ").unwrap().1.to_owned()
+        refusal(&path, "race").rsplit_once(": ").unwrap().1.to_owned()
     };
     assert_eq!(why(b"#!/bin/sh\n"), "it is not an ELF executable");
     assert_eq!(why(&bytes[..5000]), "it cannot be mapped");

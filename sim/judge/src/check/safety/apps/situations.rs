@@ -42,17 +42,7 @@ impl Subject<'_> {
             facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
         let is_outlived = |call: &Operation| call.completed < end_of_process(history, app, call);
         match situation {
-            Situation::AnyFault => {
-                let faults = facts
-                    .faults
-                    .all()
-                    .filter(|it| it.1.kind != FaultKind::Operation)
-                    .map(|it| it.0);
-                let stops =
-                    facts.processes.downtimes.iter().filter(|it| history.app_on(it.host).is_none());
-                faults.chain(stops.map(|it| it.from)).any(|at| self.runs(at))
-                    || self.has_met(Situation::OwnRestart)
-            }
+            Situation::AnyFault => self.has_met_fault() || self.has_met(Situation::OwnRestart),
             Situation::LostAnswer => {
                 let committed =
                     BTreeSet::from_iter(self.internals.committed.iter().filter_map(|it| it.op));
@@ -90,16 +80,7 @@ impl Subject<'_> {
                         from.is_none_or(|it| it == host) && to.is_some_and(|to| self.uses(to, at))
                     })
             }),
-            Situation::ExpiredToken => {
-                let mut cancelled = history
-                    .watched
-                    .iter()
-                    .filter(|it| it.message.cancel_reason.contains(INVALID_TOKEN));
-                calls.filter_map(error_of).any(|it| it.contains(INVALID_TOKEN))
-                    || cancelled.any(|it| {
-                        app.clients.contains(&history.operations[it.op.0 as usize].client)
-                    })
-            }
+            Situation::ExpiredToken => self.has_expired_token(),
             Situation::MemberRestart => {
                 facts.processes.downtimes.iter().any(|it| self.uses(it.host, it.from))
             }
@@ -115,6 +96,23 @@ impl Subject<'_> {
                 history.restored.iter().flat_map(|it| &it.entered).any(|it| self.runs(it.1))
             }
         }
+    }
+
+    fn has_met_fault(&self) -> bool {
+        let (history, facts) = (self.history, self.history.facts());
+        let faults =
+            facts.faults.all().filter(|it| it.1.kind != FaultKind::Operation).map(|it| it.0);
+        let stops = facts.processes.downtimes.iter().filter(|it| history.app_on(it.host).is_none());
+        faults.chain(stops.map(|it| it.from)).any(|at| self.runs(at))
+    }
+
+    fn has_expired_token(&self) -> bool {
+        let Subject { history, app, .. } = *self;
+        let mut cancelled =
+            history.watched.iter().filter(|it| it.message.cancel_reason.contains(INVALID_TOKEN));
+        history.calls_of(app).filter_map(error_of).any(|it| it.contains(INVALID_TOKEN))
+            || cancelled
+                .any(|it| app.clients.contains(&history.operations[it.op.0 as usize].client))
     }
 
     fn runs(&self, at: Time) -> bool {

@@ -82,14 +82,15 @@ impl<'a> Facts<'a> {
             return facts;
         }
         facts.identify_copies(history);
+        let unknown =
+            history.operations.iter().filter(|it| matches!(completion(it), Completion::Unknown));
+        unknown.for_each(|it| facts.mark_uncertain(it));
+        facts.drop_ambiguous(history);
         for operation in &history.operations {
-            match completion(operation) {
-                Completion::Answered(reply) => facts.answered(operation, reply),
-                Completion::Unknown => facts.mark_uncertain(operation),
-                Completion::Refused(_) | Completion::Failed => {}
+            if let Completion::Answered(reply) = completion(operation) {
+                facts.answered(operation, reply);
             }
         }
-        facts.drop_ambiguous(history);
         facts.observe(history);
         facts.served(history);
         facts
@@ -368,15 +369,6 @@ impl<'a> Facts<'a> {
     }
 
     fn observe(&mut self, history: &'a History) {
-        // Second pass: a write of unknown outcome may be listed after a read that saw it.
-        for operation in &history.operations {
-            if let (Call::Range(_), Completion::Answered(reply)) =
-                (&operation.call, completion(operation))
-                && let Body::Range(body) = &reply.body
-            {
-                body.kvs.iter().for_each(|kv| self.doubted(kv));
-            }
-        }
         for watched in &history.watched {
             let Some(operation) = history.operations.get(watched.op.0 as usize) else { continue };
             for event in &watched.message.events {

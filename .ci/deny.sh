@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks all dependencies against `.deny.toml` with cargo-deny.
 #
-#   scripts/deny.sh CHECK...
+#   .ci/deny.sh CHECK...
 #       CHECK is licenses, sources or advisories; the last fetches RustSec's database from GitHub
 #
 # If cargo-deny is missing, it is installed into $XDG_CACHE_HOME/detcd-tools: from conda-forge if

@@ -1,0 +1,76 @@
+name: A night of detsim
+description: Installs detsim, runs a night, keeps the archive of nights, and publishes the report.
+inputs:
+  args:
+    description: The arguments of `detsim nightly` or `detsim merge`, except --out and --archive
+  name:
+    description: Names the report and the archive. Each series of nights needs its own
+    default: night
+  shard:
+    description: Runs only this part of the night, such as 1/4
+  merge:
+    description: If true, merges the shards that earlier jobs of this workflow ran
+    default: "false"
+  downloads:
+    description: The URL of a folder with the release's files, if you keep a mirror
+runs:
+  using: composite
+  steps:
+    - id: setup
+      shell: bash
+      env:
+        DOWNLOADS: ${{ inputs.downloads }}
+        REPOSITORY: ${{ github.action_repository }}
+        ARGS: ${{ inputs.args }}
+        NAME: ${{ inputs.name }}
+        SHARD: ${{ inputs.shard }}
+      run: |
+        "$GITHUB_ACTION_PATH/../setup/install.sh"
+        # The arguments name the release of etcd, and detsim's version pins its patch.
+        etcd=$(cat - "$RUNNER_TEMP/detsim/SHA256SUMS" <<<"$ARGS" | sha256sum | cut -c 1-16)
+        {
+          echo "etcd=detsim-etcd/$etcd"
+          echo "nights=detsim-nights/$NAME/$GITHUB_RUN_ID-$GITHUB_RUN_ATTEMPT"
+          echo "artifact=$NAME${SHARD:+.shard-${SHARD%/*}}"
+        } >>"$GITHUB_OUTPUT"
+    - uses: actions/cache/restore@v4
+      with:
+        path: detsim-archive
+        key: ${{ steps.setup.outputs.nights }}
+        restore-keys: detsim-nights/${{ inputs.name }}/
+    - id: etcd
+      if: inputs.merge != 'true'
+      uses: actions/cache/restore@v4
+      with:
+        path: ~/.cache/detcd-peers
+        key: ${{ steps.setup.outputs.etcd }}
+    - if: inputs.merge == 'true'
+      uses: actions/download-artifact@v4
+      with:
+        pattern: ${{ inputs.name }}.shard-*
+        path: detsim-out/${{ inputs.name }}.shards
+    - id: night
+      shell: bash
+      env:
+        ARGS: ${{ inputs.args }}
+        MERGE: ${{ inputs.merge }}
+        OUT: detsim-out/${{ inputs.name }}
+        SHARD: ${{ inputs.shard }}
+      run: '"$GITHUB_ACTION_PATH/night.sh"'
+    # A red night is to be remembered too.
+    - if: always() && steps.night.outcome != 'skipped' && !inputs.shard
+      uses: actions/cache/save@v4
+      with:
+        path: detsim-archive
+        key: ${{ steps.setup.outputs.nights }}
+    - if: ${{ !cancelled() && steps.etcd.outcome == 'success' && steps.etcd.outputs.cache-hit != 'true' }}
+      uses: actions/cache/save@v4
+      with:
+        path: ~/.cache/detcd-peers
+        key: ${{ steps.setup.outputs.etcd }}
+    - if: always() && steps.night.outcome != 'skipped'
+      uses: actions/upload-artifact@v4
+      with:
+        name: ${{ steps.setup.outputs.artifact }}
+        path: detsim-out/${{ inputs.name }}
+        overwrite: true

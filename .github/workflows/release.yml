@@ -1,5 +1,4 @@
-# A tag such as v0.1.0 builds detsim, detcd and detcdutl for the README's platforms, and publishes
-# them as a release. Started by hand, it only builds and tries them.
+# Runs every job, and then makes and tries a release. For a tag, it also publishes it.
 name: release
 on:
   workflow_dispatch:
@@ -8,55 +7,44 @@ on:
 permissions:
   contents: read
 jobs:
-  build:
-    strategy:
-      matrix:
-        # The oldest runners, because a binary needs at least the glibc that it was built with.
-        include:
-          - { runner: ubuntu-22.04, platform: x86_64-linux }
-          - { runner: ubuntu-22.04-arm, platform: aarch64-linux }
-    runs-on: ${{ matrix.runner }}
+  checks:
+    uses: ./.github/workflows/jobs.yml
+    with:
+      jobs: all
+  make:
+    needs: checks
+    # The oldest runner, because a binary can need the glibc that it was built with.
+    runs-on: ubuntu-22.04
     env:
-      NAME: detcd-${{ matrix.platform }}
+      RUSTUP_TOOLCHAIN: 1.95.0
+      TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - run: cargo +stable build --locked --release --bin detsim --bin detcd --bin detcdutl
-      - name: Pack
-        run: |
-          mkdir "$NAME"
-          cp target/release/{detsim,detcd,detcdutl} LICENSE server/shell/detcd.service "$NAME"
-          tar --create --gzip --file "$NAME.tar.gz" "$NAME"
-      - name: Try the archive, outside the repository
-        run: |
-          tar --extract --file "$NAME.tar.gz" --directory "$RUNNER_TEMP"
-          cd "$RUNNER_TEMP/$NAME"
-          ./detcdutl version
-          ./detsim run bootstrap --seed 1 --check-determinism
-          ./detsim run bootstrap/new-three --seed 1 --strict --world process --server detcd=./detcd
-      - uses: actions/upload-artifact@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - uses: actions/setup-go@v5
         with:
-          name: ${{ env.NAME }}
-          path: ${{ env.NAME }}.tar.gz
-  # The server is for Linux. The simulator is for any machine.
-  simulator:
-    runs-on: macos-14
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - run: cargo +stable run --locked -p detsim-cli -- run bootstrap --seed 1 --check-determinism
+          go-version: "1.26"
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: scripts/release/make.sh --tag "$TAG"
+      - run: scripts/release/try.sh
+      - uses: ./.github/actions/nightly
+        with:
+          downloads: file://${{ github.workspace }}/target/dist
+          args: bootstrap/new-three --server etcd=3.7 --seeds 1
+      - uses: actions/upload-artifact@v4
+        with: { name: dist, path: target/dist }
+  # A job of its own, so that no build script runs with the right to write.
   publish:
     if: github.ref_type == 'tag'
-    needs: [build, simulator]
-    runs-on: ubuntu-latest
+    needs: make
+    runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
-        with:
-          merge-multiple: true
-      - run: sha256sum -- *.tar.gz > SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --generate-notes ./*.tar.gz SHA256SUMS
+        with: { name: dist }
+      - run: gh release create "$GITHUB_REF_NAME" --notes-file notes.txt ./*.tar.gz SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -117,8 +117,8 @@ fn the_reference_explains_every_statement() {
 fn rules_cite_sections_that_exist() {
     for rule in Rule::all() {
         let (path, section) = match rule.entry().source {
-            Authority::Api(section) => ("docs/contract-api.md", section),
-            Authority::Cluster(section) => ("docs/contract-cluster.md", section),
+            Authority::Api(section) => ("docs/contracts/contract-api.md", section),
+            Authority::Cluster(section) => ("docs/contracts/contract-cluster.md", section),
             _ => continue,
         };
         let text = std::fs::read_to_string(file(path)).unwrap();

@@ -22,7 +22,9 @@ impl Row {
         let after =
             after.filter(|after| self.outcome > Outcome::Passed || after.outcome != self.outcome);
         let after = after.map(|after| {
-            format!("with the changes: {} {}", after.outcome.words().0, outage(after))
+            // Where outages do not count, a member may be meant to stay down.
+            let outage = after.limit.map(|_| outage(after)).unwrap_or_default();
+            format!("with the changes: {} {outage}", after.outcome.words().0)
         });
         let (word, bar, after) =
             (self.outcome.words().0, bar.unwrap_or_default(), after.unwrap_or_default());

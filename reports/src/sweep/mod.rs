@@ -108,7 +108,12 @@ fn counts<'a>(runs: impl Iterator<Item = &'a RunSummary>) -> BTreeMap<Verdict, u
 
 fn failures(runs: &[RunSummary]) -> Markup {
     let groups = groups(runs);
+    let warned = Vec::from_iter(runs.iter().filter(|run| !run.warnings.is_empty()));
     html! {
+        @if let Some(first) = warned.first() {
+            p.verdict.undecided { "with warnings in " (warned.len()) " of " (runs.len()) " runs" }
+            p { (first.warnings.join(", ")) ": " code { (first.command) } }
+        }
         @if groups.is_empty() {
             p.nothing { "No run failed." }
         } @else {

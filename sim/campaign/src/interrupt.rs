@@ -8,12 +8,11 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{fs, io, panic, process, thread};
 
-use detsim_record::Verdict;
+use detsim_record::{RunRecord, Verdict};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use signal_hook::consts::{SIGINT, SIGPIPE, SIGTERM};
-use signal_hook::flag::register_conditional_shutdown;
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
@@ -35,7 +34,15 @@ static ENDING: Mutex<()> = Mutex::new(());
 ///
 /// If the operating system refuses a handler or a thread.
 pub fn handle_signals() -> io::Result<()> {
-    register_conditional_shutdown(SIGPIPE, 128 + SIGPIPE, Arc::new(AtomicBool::new(true)))?;
+    // SIGPIPE itself stays ignored, since the pipe to a guest that was killed raises it too.
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        let text = info.payload_as_str().unwrap_or_default();
+        if text.starts_with("failed printing") && text.contains("Broken pipe") {
+            process::exit(128 + SIGPIPE);
+        }
+        previous(info);
+    }));
     let signals = Signals::new([SIGINT, SIGTERM])?;
     thread::Builder::new().name("signals".to_owned()).spawn(|| wait_for(signals)).map(drop)
 }
@@ -69,6 +76,14 @@ pub fn stop_deferring() {
 /// and must not give that as its result.
 pub fn wait_if_ending() {
     drop(ENDING.lock());
+}
+
+/// Slurm and systemd signal all processes of a job, one by one. If a run's guest was the first,
+/// this waits for our own signal, so that the run does not count as a result.
+pub(crate) fn wait_if_signalled(record: &RunRecord) {
+    if record.verdict == Verdict::Undecided && record.reason.contains("SIGTERM") {
+        thread::sleep(SAME_SIGNAL);
+    }
 }
 
 /// Leaves Ctrl-C to a program that shares the terminal.

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 #![allow(clippy::disallowed_methods, reason = "it waits for the judge, after the run")]
 
+use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,10 +10,13 @@ use std::time::{Duration, Instant};
 use detcd_os::usage::thread_cpu_time;
 use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 
-use crate::library::{Loaded, registry};
+use crate::library::{Form, Loaded, registry};
 use crate::worlds::Choice;
 use crate::{Usage, binary, header, interrupt, memory, workers};
 use detsim::run::{self, Setup};
+use detsim::swarm::apps::{AppSwarm, Baseline};
+use detsim::swarm::profiles::SwarmProfile;
+use detsim::swarm::{Drawn, Swarm};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
 /// Each time that a run's clock has advanced by this much, the run reports its progress, and may be
@@ -39,6 +43,49 @@ pub enum Keep {
     Nothing,
     /// A line for each event.
     Trace,
+}
+
+/// The scenario with the script that this seed runs in a world.
+///
+/// # Errors
+///
+/// If it is a profile, and the world cannot be made to learn what it supports.
+pub fn draw<'a>(
+    choice: &Choice,
+    scenario: &'a Loaded,
+    seed: u64,
+) -> Result<Cow<'a, Loaded>, Usage> {
+    let script = match &scenario.form {
+        Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
+        Form::Choices(template) => template.of_seed(seed),
+        Form::Profile(profile) => {
+            let own = choice.of(&scenario.name);
+            draw_around(own, &own.swarm()?, profile, seed).script
+        }
+    };
+    Ok(Cow::Owned(scenario.drawn(script)))
+}
+
+/// Generates the scenario of a seed around a profile.
+pub fn draw_around(choice: &Choice, swarm: &Swarm, profile: &SwarmProfile, seed: u64) -> Drawn {
+    let apps = AppSwarm { swarm, profile, vocabulary: registry().vocabulary() };
+    match baseline(choice, swarm, profile) {
+        Some(baseline) => apps.draw(baseline, seed),
+        None => swarm.draw_around(profile, seed),
+    }
+}
+
+/// What a profile's applications do without faults; `None` if it has none. The first call for a
+/// profile runs them.
+pub fn baseline<'a>(
+    choice: &Choice,
+    swarm: &Swarm,
+    profile: &'a SwarmProfile,
+) -> Option<&'a Baseline> {
+    let apps = AppSwarm { swarm, profile, vocabulary: registry().vocabulary() };
+    Some(profile.baseline.as_ref()?.get_or_init(|| {
+        apps.learn(|script, seed| run_in(choice, &Loaded::generated(script.clone()), seed))
+    }))
 }
 
 /// Does one run in the loop world.
@@ -130,7 +177,7 @@ fn execute<T: Default>(
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
-    let drawn = choice.draw(job.scenario, job.seed);
+    let drawn = draw(choice, job.scenario, job.seed);
     let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
@@ -160,6 +207,7 @@ fn execute<T: Default>(
             (broken(&setup, what), T::default())
         }
     };
+    interrupt::wait_if_signalled(&record);
     let mut guests = Duration::ZERO;
     if let Some(mut world) = made {
         record.evidence = world.evidence();

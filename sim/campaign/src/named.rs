@@ -3,7 +3,7 @@
 use detsim_results::nights::GENERATED;
 
 use crate::Usage;
-use crate::job::Job;
+use crate::job::{Job, draw};
 use crate::library::{Library, Loaded};
 use crate::worlds::{Choice, WorldOptions};
 
@@ -34,7 +34,7 @@ impl Named {
         let seed = seed.or(detsim::run::planned_seed(&loaded.script));
         let choice = Choice::of_plan(&loaded, world)?;
         let loaded = match seed {
-            Some(seed) => choice.draw(&loaded, seed)?.into_owned(),
+            Some(seed) => draw(&choice, &loaded, seed)?.into_owned(),
             None if loaded.template().is_some() => return Err(without_seed(named)),
             None => loaded,
         };

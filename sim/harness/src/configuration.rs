@@ -1,5 +1,5 @@
 //! Works out a server's settings from its flags, its variables and its configuration file, by
-//! etcd's rules (`docs/contract-cluster.md`, section 1.1). The server itself gets all three as
+//! etcd's rules (`contract-cluster.md`, section 1.1). The server itself gets all three as
 //! they were written.
 
 use std::collections::BTreeMap;

@@ -169,7 +169,7 @@ fn finding(deviation: &Deviation) -> Finding {
                 Activity::Registered => Rule::NotRegistered,
                 Activity::Renewing => Rule::NotRenewing,
                 Activity::Watching => Rule::NotWatching,
-                Activity::Calling => Rule::NotCalling,
+                Activity::Calling | Activity::Writing => Rule::NotCalling,
             };
             (rule, deviation.apps.clone())
         }

@@ -1,6 +1,6 @@
 //! etcd's flags, and the valid values of the simple ones. A script may set any flag. The parser
 //! uses this list to reject a misspelt one before any member starts. The source is
-//! `docs/contract-cluster.md`, sections 1.2 and 1.3.
+//! `docs/contracts/contract-cluster.md`, sections 1.2 and 1.3.
 
 use std::net::IpAddr;
 

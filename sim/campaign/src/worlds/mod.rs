@@ -5,7 +5,6 @@
 mod apps;
 mod binaries;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -32,7 +31,7 @@ use detsim_servers::{Server, ServerError};
 pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
 use crate::accept::Accepted;
-use crate::library::{Form, Loaded};
+use crate::library::Loaded;
 use crate::paths::tidy_path;
 use crate::{Usage, header};
 
@@ -605,23 +604,6 @@ impl Choice {
             limits,
             ..Swarm::new(self.kind.scale(), capabilities)
         })
-    }
-
-    /// The scenario with the script that this seed runs here.
-    ///
-    /// # Errors
-    ///
-    /// If it is a profile, and the world cannot be made to learn what it supports.
-    pub fn draw<'a>(&self, scenario: &'a Loaded, seed: u64) -> Result<Cow<'a, Loaded>, Usage> {
-        let script = match &scenario.form {
-            Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
-            Form::Choices(template) => template.of_seed(seed),
-            Form::Profile(profile) => {
-                let own = self.of(&scenario.name);
-                own.draw_around(&own.swarm()?, profile, seed).script
-            }
-        };
-        Ok(Cow::Owned(scenario.drawn(script)))
     }
 
     /// A fresh world for a scenario.

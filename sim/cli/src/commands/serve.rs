@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::ast::{Line, Statement};
 use detsim_campaign::evidence::keep_run;
-use detsim_campaign::job::run_in;
+use detsim_campaign::job::{draw, run_in};
 use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::worlds::Audience;
 use detsim_campaign::{Usage, interrupt};
@@ -50,7 +50,7 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
         WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
     let scenario = Library::find().one(&scenario)?;
     let choice = world.choose(&scenario)?;
-    let scenario = endless(choice.draw(&scenario, seed)?.into_owned());
+    let scenario = endless(draw(&choice, &scenario, seed)?.into_owned());
     let gate = demands.gate(&scenario, &world.defects.file)?;
     let folder = report.folder("serve")?;
     let format = &report.format;

@@ -1,6 +1,6 @@
 #!/bin/bash
 # client.sh HOST TASK [FLAW]: a client of the JSON gateway that needs nothing but bash.
-host=$1 flaw=${3:-}
+host=$1 flaw=${3:-} ttl=${4:-5}
 
 post() { printf 'POST /v3/%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' "$1" ${#2} "$2"; }
 
@@ -12,13 +12,15 @@ call() {
 }
 
 register() {
-    until call lease/grant '{"TTL":5}' && [[ $answer =~ \"ID\":\"([0-9]+) ]]; do sleep 1; done
+    until call lease/grant '{"TTL":'$ttl'}' && [[ $answer =~ \"ID\":\"([0-9]+) ]]; do sleep 1; done
     lease=${BASH_REMATCH[1]}
     if [ "$flaw$is_registered" != register-once+ ]; then
         call kv/put '{"key":"aw==","lease":'"$lease"'}' || return
     fi
     is_registered=+
-    while call lease/keepalive '{"ID":'"$lease"'}' && [[ $answer == *TTL* ]]; do sleep 2; done
+    while call lease/keepalive '{"ID":'"$lease"'}' && [[ $answer == *TTL* ]]; do
+        sleep $((ttl / 2))
+    done
     [ "$flaw" != give-up ] || sleep 1h
 }
 
@@ -33,6 +35,20 @@ watch() {
         post watch '{"create_request":{"key":"aw==","start_revision":'$start'}}' >&3
         while read -r -t $patience -u 3 line && [[ $line != *canceled* ]]; do :; done
     } 3<>"/dev/tcp/$host/2379"
+}
+
+# Only the first copy stays.
+claim() {
+    local key='"key":"aw=="'
+    call kv/put "{$key,\"prev_kv\":true}" || return
+    [[ $answer != *prev_kv* ]] || exit 0
+    sleep 1h
+}
+
+# After an error, it only reads.
+write() {
+    while call kv/put '{"key":"aw=="}'; do sleep 1; done
+    while sleep 2; do call kv/range '{"key":"aw=="}'; done
 }
 
 trap '' PIPE

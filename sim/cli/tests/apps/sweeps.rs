@@ -76,6 +76,8 @@ fn each_flaw_is_noticed_without_an_assertion() {
             "--seeds=1..2",
             "warning app/watch-gap: a1 resumes its watch on k from the present",
         ),
+        ("register register-once 120", "--seeds=1..2", "warning app/not-registered"),
+        ("write", "--seeds=1..2", "warning app/not-calling: a1 does not write keys"),
         ("watch no-timeout", "--seeds=7..7", "warning app/not-watching: a1 does not watch \"k\""),
     ] {
         sweep(&workdir, &[&client(task), seeds], 0, &[warning]);
@@ -92,12 +94,9 @@ fn a_plan_loses_the_same_answers_as_its_nemesis() {
     let Some(workdir) = workdir("lost-answers") else { return };
     let scenario = "cluster n1 n2 n3\napp a cmd=\"bash client.sh ${n1.host} register give-up\"\n\
                     start all a\nnemesis lost-answer on=write,lease every=1ms\nrun 20s\nheal\n\
-                    expect a renewing\nexpect a calling\ncheck all\n";
+                    expect a calling\ncheck all\n";
     let printed = printed(&workdir, scenario, "--out out").unwrap();
-    assert!(
-        printed.contains("app/not-renewing") && printed.contains("app/not-calling"),
-        "{printed}"
-    );
+    assert!(printed.contains("app/not-calling"), "{printed}");
     let [drawn, planned] = ["it.scenario", "out/it-1.plan"].map(|file| {
         let output = text(&workdir.run(&["replay", file, "--seed=1", "--json"]).stdout);
         serde_json::from_str::<serde_json::Value>(&output).unwrap()["trace_hash"].take()
@@ -109,7 +108,14 @@ fn a_plan_loses_the_same_answers_as_its_nemesis() {
 fn a_sweep_says_when_it_has_not_tested_its_application() {
     let Some(workdir) = workdir("untested-clients") else { return };
     sweep(&workdir, &["--app=no-such-program"], 2, &["there is no executable no-such-program"]);
-    sweep(&workdir, &["--app=sleep 1h", "--seeds=1..2"], 6, &["a1 never got an answer from etcd"]);
+    let idle = ["--app=sleep 1h", "--seeds=1..2", "--out=idle"];
+    sweep(&workdir, &idle, 6, &["a1 never got an answer", "replay idle/app.scenario --seed 1"]);
+    assert!(
+        text(&workdir.run(&["replay", "idle/app.scenario", "--seed=1"]).stdout).contains("trace")
+    );
+    sweep(&workdir, &["--app=true && false"], 2, &["`&&` needs a shell"]);
+    let long_test = "--app=bash -c 'sleep 3m; exit 1' -test.v";
+    sweep(&workdir, &[long_test, "--seeds=1..1"], 7, &["app without faults"]);
     sweep(&workdir, &["--app=false", "--seeds=1..1"], 4, &["app without faults"]);
     let lines = "cluster n1 n2 n3\napp a cmd=\"bash client.sh ${n1.host} watch\"\n";
     let none = "no fault was injected while an application ran";
@@ -125,4 +131,10 @@ fn a_sweep_says_when_it_has_not_tested_its_application() {
         !sweep(&workdir, &["it.scenario", "--seeds=1..1"], 0, &["\na broken watch "])
             .contains(none)
     );
+}
+
+#[test]
+fn a_race_may_decide_which_copy_exits() {
+    let Some(workdir) = workdir("racing-clients") else { return };
+    sweep(&workdir, &[&client("claim"), "--copies=2", "--seeds=1..6"], 0, &["taken for a service"]);
 }

@@ -53,12 +53,9 @@ fn note_unread(app: &mut App, why: String, now: Time) {
     }
 }
 
-pub fn app_event(
-    runner: &mut Runner<'_>,
-    host: Option<MemberIndex>,
-    event: AppEvent,
-) -> Result<(), Stop> {
-    if let AppEvent::Invoked(_, member, call) = &event
+/// Tells those who wait for an application's calls to the cluster.
+fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEvent) {
+    if let AppEvent::Invoked(_, member, call) = event
         && !runner.cluster[*member].is_app()
     {
         note_reconfiguring(runner, call);
@@ -66,6 +63,14 @@ pub fn app_event(
             runner.schedule.called(host, call, runner.world.now());
         }
     }
+}
+
+pub fn app_event(
+    runner: &mut Runner<'_>,
+    host: Option<MemberIndex>,
+    event: AppEvent,
+) -> Result<(), Stop> {
+    note_call(runner, host, &event);
     let (index, now) = (app_index(runner, host), runner.world.now());
     let (history, AppCalls { open, to_apps, idle }) = (&mut runner.history, &mut runner.app_calls);
     let process = host.map(|host| (host, runner.cluster[host].starts));

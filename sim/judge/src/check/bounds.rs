@@ -341,3 +341,26 @@ impl Bounds {
         bytes + ENCODING_OVERHEAD > self.settings.max_request_bytes
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Release, ServerProcess};
+
+    use super::*;
+    use crate::check::script::Script;
+
+    #[test]
+    fn only_unfinished_work_of_a_real_etcd_explains_a_slow_stop() {
+        let is_explained = |release, physical, member, period: &str| {
+            let mut script = Script::new();
+            let flags = vec![("corrupt-check-time".to_owned(), period.to_owned())];
+            script.history.processes.push(ServerProcess { release, flags, ..Default::default() });
+            script.invoke_at(member, 1, Call::Compact { revision: 2, physical });
+            slow_stop(&script.history, MemberIndex(0)).is_some()
+        };
+        let etcd = Release::parse("3.7.5");
+        assert!(is_explained(etcd, true, 0, "0s") && is_explained(etcd, false, 0, "5m"));
+        assert!(!is_explained(etcd, false, 0, "0s") && !is_explained(etcd, true, 1, "0s"));
+        assert!(!is_explained(None, true, 0, "5m"));
+    }
+}

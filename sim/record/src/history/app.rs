@@ -51,15 +51,18 @@ pub enum Activity {
     Watching,
     /// Its reads or writes of keys succeed.
     Calling,
+    /// Its writes of keys succeed.
+    Writing,
 }
 
 impl Activity {
     /// Their words in the scenario language.
-    pub const WORDS: [(&'static str, Activity); 4] = [
+    pub const WORDS: [(&'static str, Activity); 5] = [
         ("registered", Activity::Registered),
         ("renewing", Activity::Renewing),
         ("watching", Activity::Watching),
         ("calling", Activity::Calling),
+        ("writing", Activity::Writing),
     ];
 
     /// What an application does, with keys that have a prefix: `watch "/jobs/"`.
@@ -70,6 +73,7 @@ impl Activity {
             Activity::Renewing => "renew a lease".to_owned(),
             Activity::Watching => format!("watch {keys}"),
             Activity::Calling => "access keys".to_owned(),
+            Activity::Writing => "write keys".to_owned(),
         }
     }
 }
@@ -291,7 +295,7 @@ impl History {
         self.operations.iter().filter(|it| app.clients.contains(&it.client))
     }
 
-    /// The TTL that an application was last granted by a time, or with which it last renewed a lease.
+    /// The TTL of an application's last grant or renewal of a lease by a time.
     pub fn ttl_of(&self, app: &App, at: Time) -> Option<Duration> {
         self.calls_of(app)
             .rev()

@@ -46,9 +46,9 @@ pub struct Entry {
 /// The source of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Authority {
-    /// A section of `docs/contract-api.md`.
+    /// A section of `docs/contracts/contract-api.md`.
     Api(&'static str),
-    /// A section of `docs/contract-cluster.md`.
+    /// A section of `docs/contracts/contract-cluster.md`.
     Cluster(&'static str),
     /// A part of the Raft paper (Ongaro and Ousterhout 2014).
     Raft(&'static str),

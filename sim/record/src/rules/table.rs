@@ -893,7 +893,7 @@ rules! {
     NotRenewing "app" / "not-renewing", Liveness, User;
     /// After the faults, an application does not have a working watch again.
     NotWatching "app" / "not-watching", Liveness, User;
-    /// After the faults, no read or write of an application succeeds again.
+    /// After the faults, an application does not read or write as it did before.
     NotCalling "app" / "not-calling", Liveness, User;
     => "The application did not recover{after}: {why}"
 

@@ -123,7 +123,7 @@ pub(super) struct ProfileLines {
     pub procedure: Vec<Statement>,
     /// The applications that faults are aimed at.
     pub apps: Vec<Statement>,
-    /// Requests that are made before any workload or fault, and whatever else prepares applications.
+    /// Requests before any workload or fault, and whatever else prepares applications.
     pub requests: Vec<Statement>,
     pub workloads: Vec<Named>,
     pub nemeses: Vec<Named>,

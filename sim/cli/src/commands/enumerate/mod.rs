@@ -21,7 +21,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::{duration, show_duration};
 use detsim_campaign::folder::Folder;
-use detsim_campaign::job::{Job, Keep, inspect, run_in};
+use detsim_campaign::job::{Job, Keep, draw, inspect, run_in};
 use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::Goal;
@@ -196,7 +196,7 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let choice = command.world.choose(&scenario)?;
     choice.require_deterministic("enumerate")?;
     let choice = choice.of(&scenario.name).with_checkpoints();
-    let scenario = choice.draw(&scenario, command.seed)?.into_owned();
+    let scenario = draw(&choice, &scenario, command.seed)?.into_owned();
     let gate = command.demands.gate(&scenario, &command.world.defects.file)?;
     let whole = uninterrupted(&scenario, command, &choice)?;
     let scenario = with_heal(scenario, &whole);

@@ -13,7 +13,7 @@ use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
 use detsim_campaign::folder::Folder;
-use detsim_campaign::job::run_in;
+use detsim_campaign::job::{draw, run_in};
 use detsim_campaign::library::{Library, Loaded, parse};
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::{self, Seeds};
@@ -281,7 +281,7 @@ fn run_case(case: &Case, seed: u64) -> Done {
         ..Run::of(seed, &measured)
     };
     let unconfirmed = history.load.ramp.and_then(|_| {
-        match Ramp::of(&case.choice.draw(scenario, seed).expect("it was run").script) {
+        match Ramp::of(&draw(&case.choice, scenario, seed).expect("it was run").script) {
             Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
             None => Some((
                 Verdict::Undecided,

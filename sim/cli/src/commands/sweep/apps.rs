@@ -1,14 +1,18 @@
 //! `--app`: makes a profile of the commands of a user's programs.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use detsim::language::apps::split;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value};
 use detsim::run::{VOCABULARY, WARNABLE};
 use detsim_campaign::Usage;
+use detsim_campaign::folder::Folder;
 use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::paths::shown;
 use detsim_record::RunRecord;
 
 use crate::args::time;
@@ -55,10 +59,22 @@ pub struct AppArgs {
 const HEADING: &str = "Your own program";
 
 impl AppArgs {
+    /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
+    pub(super) fn save(&self, folder: &Folder) -> Option<String> {
+        let saved = folder.put(&format!("{NAME}.scenario"), self.profile().ok()??.text());
+        let path = saved.as_deref().ok().map(shown);
+        folder.note(saved);
+        path
+    }
+
     /// `None` without `--app`.
     pub(super) fn profile(&self) -> Result<Option<Loaded>, Usage> {
         if self.app.is_empty() {
             return Ok(None);
+        }
+        let mut words = self.app.iter().flat_map(|it| split(it).unwrap_or_default().1);
+        if let Some(word) = words.find(|it| ["&&", "||", "|", ">"].contains(&it.as_str())) {
+            return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
         }
         let mut text = format!("profile{}", if self.restore { " restore" } else { "" });
         text.extend(self.without.iter().map(|it| format!(" without={it}")));
@@ -92,6 +108,14 @@ impl AppArgs {
     }
 }
 
+/// A scenario under the name by which `replay` finds it, given the file of [`AppArgs::save`].
+pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, Loaded> {
+match file.filter(|_| scenario.name == NAME) {
+Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),
+None => Cow::Borrowed(scenario),
+}
+}
+
 /// Keeps a run from counting as a test if one of its applications has never reached etcd.
 pub(super) fn note_unconnected(record: &mut RunRecord) {
     let history = &record.history;
@@ -100,7 +124,7 @@ pub(super) fn note_unconnected(record: &mut RunRecord) {
     {
         let name = history.app_name(app);
         record.remarks = vec![format!(
-            "{name} never got an answer from etcd: does its command have `${{endpoints}}`, in single quotes?"
+            "{name} never got an answer from etcd: its command may lack `${{endpoints}}`"
         )];
         record.is_vacuous = true;
     }

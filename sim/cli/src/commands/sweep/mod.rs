@@ -250,8 +250,10 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
     let built_in =
         base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
     let tasks = fixed.into_iter().filter(left).map(Task::Given).chain(built_in).chain(tasks);
+    let profile = command.suite.apps.save(&recorder.folder);
     let work = |task| {
-        let (swept, record) = sweep_one(&task, suite, command.check_determinism);
+        let (swept, record) =
+            sweep_one(&task, suite, profile.as_deref(), command.check_determinism);
         let counts = observe(&task, &record, suite, &explorer);
         let selected = swept.summary.has_failed() || is_json;
         counts.then(|| (swept, selected.then(|| Box::new(record))))
@@ -305,29 +307,27 @@ fn in_turns<'a>(
 }
 
 /// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
-fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
+/// `profile` is the file that stands for `--app`.
+fn sweep_one(
+    task: &Task<'_>,
+    suite: &Suite,
+    profile: Option<&str>,
+    check_per_10k: u32,
+) -> (SeedResult, RunRecord) {
     let generated;
     let (job, branch, (features, profiles), mut script) = match task {
         Task::Given(job) if job.scenario.is_profile() => {
             let drawn = suite.draw(job.scenario, job.seed);
             generated = job.scenario.drawn(drawn.script);
-            (
-                Job { scenario: &generated, ..*job },
-                0,
-                (drawn.features, drawn.profiles),
-                generated.text(),
-            )
+            let job = Job { scenario: &generated, ..*job };
+(job, 0, (drawn.features, drawn.profiles), generated.text())
         }
         Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
             (*job, 0, Default::default(), job.scenario.text())
         }
         Task::Given(job) => (*job, 0, Default::default(), String::new()),
-        Task::BuiltIn(job) => (
-            *job,
-            0,
-            Default::default(),
-            job.scenario.script.before_cluster(Statement::Seed(job.seed)).to_string(),
-        ),
+        Task::BuiltIn(job) => { let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
+(*job, 0, Default::default(), script.to_string()) }
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = Loaded::generated(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
@@ -361,7 +361,7 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
     summary.command = match branch {
-        0 => replay_command(job.scenario, &record, choice),
+        0 => replay_command(&apps::as_file(job.scenario, profile), &record, choice),
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };

@@ -10,7 +10,7 @@ use detsim::run::{Options, planned_seed};
 use detsim::swarm::{Drawn, Swarm};
 use detsim_campaign::Usage;
 use detsim_campaign::demands::Demands;
-use detsim_campaign::job::Job;
+use detsim_campaign::job::{Job, baseline, draw_around};
 use detsim_campaign::library::{Form, Library, Loaded};
 use detsim_campaign::paths::tidy_path;
 use detsim_campaign::seeds::shard::Shard;
@@ -169,7 +169,8 @@ impl Suite {
     pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
         let script = match &scenario.form {
             Form::Profile(it) => {
-                return self.choice.of(&scenario.name).draw_around(
+                return draw_around(
+                    self.choice.of(&scenario.name),
                     &self.swarms[&scenario.name],
                     it,
                     seed,
@@ -213,7 +214,7 @@ impl Suite {
 /// scenario, so that it is reported like any other.
 fn try_without_faults(scenario: &Loaded, choice: &Choice, swarm: &Swarm) -> Option<Loaded> {
     let Form::Profile(profile) = &scenario.form else { return None };
-    let baseline = choice.of(&scenario.name).baseline(swarm, profile)?;
+    let baseline = baseline(choice.of(&scenario.name), swarm, profile)?;
     eprintln!("{}: without faults, {baseline}", scenario.name);
     Some(Loaded {
         name: format!("{} without faults", scenario.name),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use detsim_judge::check::activity::shown;
 use detsim_language::ast::Extent;
+use detsim_language::flags::OWN_NAME;
 use detsim_language::value::show_duration;
 use detsim_record::{Activity, Blob, Call, MemberIndex, Observed, Outcome, Range, Time};
 
@@ -31,12 +32,14 @@ pub fn expect_resumption(
     let ttl = history.apps.iter().filter_map(|app| history.ttl_of(app, Time::NEVER)).max();
     let patience = PATIENCE + ttl.unwrap_or_default().min(5 * PATIENCE);
     let (until, start) = (since.after(patience), prefix.unwrap_or_default());
+    let common = start.split(OWN_NAME).next().unwrap_or_default();
     let mut lacking = hosts.to_vec();
     loop {
-        let is_known = activity != Activity::Registered || read(runner, start)?;
+        let is_known = activity != Activity::Registered || read(runner, common)?;
         let (history, period) = (&runner.history, since..runner.world.now());
         lacking.retain(|host| {
             let app = history.app_on(*host).expect("`healed` has checked that");
+            let start = start.replace(OWN_NAME, history.app_name(app));
             !shown(history, app, activity, &period)
                 .iter()
                 .any(|key| key.0.starts_with(start.as_bytes()))

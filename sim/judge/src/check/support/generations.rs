@@ -52,6 +52,19 @@ impl Generation {
             .ok_or("the recorded raft log mixes the entries of several clusters")
     }
 
+    /// `single_log`, if a snapshot with this index stems from it. An imported snapshot has index 1,
+    /// and the cluster that a wiped member founds later is not its source.
+    pub fn source_log(&self, index: u64) -> Result<&Internals, &'static str> {
+        let log = self.single_log()?;
+        let is_founded =
+            log.committed.first().is_some_and(|it| !matches!(it.command, Command::Imported(_)));
+        if self.own.imported > 0 && index == 1 && is_founded {
+            Err("no cluster of the run has written it")
+        } else {
+            Ok(log)
+        }
+    }
+
     /// The internals, including the inherited log.
     pub fn whole_internals(&self) -> Option<&Internals> {
         self.inherited.as_ref().map_or(&self.own_internals, |(_, internals)| internals).as_ref()
@@ -208,7 +221,7 @@ fn inherit(
     let Some(own) = &generation.own_internals else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
-    let old = parent.single_log()?;
+    let old = parent.source_log(index)?;
     if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }

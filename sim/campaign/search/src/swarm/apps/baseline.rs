@@ -9,6 +9,7 @@ use std::time::Duration;
 use detsim_harness::run::nemesis::kind_of_call;
 use detsim_judge::check::activity::shown;
 use detsim_language::Script;
+use detsim_language::flags::OWN_NAME;
 use detsim_record::{Activity, App, Call, History, RunRecord, Time, words};
 
 /// An activity, and the prefix of its keys if they have one.
@@ -21,6 +22,12 @@ pub struct Baseline {
     pub(super) calls: BTreeSet<&'static str>,
     /// The longest TTL that a fault can outlast.
     pub(super) ttl: Option<Duration>,
+    /// The longest TTL, if no fault can outlast it.
+    excessive_ttl: Option<Duration>,
+    /// How long the slowest takes to make its first call, if that is worth waiting for.
+    pub(super) startup: Duration,
+    /// How long the runs were, if some application outlasted them.
+    outlasted: Option<Duration>,
     /// Their users with the passwords, if all of them log in.
     pub(super) users: BTreeMap<String, String>,
     /// Those that exit by themselves, and after how long.
@@ -32,24 +39,33 @@ pub struct Baseline {
 }
 
 /// No fault waits for a longer lease to expire.
-const TTL_MAX: Duration = Duration::from_secs(300);
+const TTL_MAX: Duration = Duration::from_secs(600);
+/// Applications have usually settled after this time.
+pub(super) const SETTLED: Duration = Duration::from_secs(10);
 
 impl Baseline {
     /// Each `run` statement of the records begins a period in which every habit must show.
-    pub(super) fn of(runs: &[RunRecord]) -> Baseline {
-        let (mut baseline, mut periods) = (Baseline::default(), Vec::new());
+    /// `commands` has each application's name and command.
+    pub(super) fn of(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> Baseline {
+        let lifetimes = lifetimes(runs, commands);
+        let outlasted =
+            (lifetimes.len() < commands.len()).then(|| runs[0].history.ended.since(Time::ZERO));
+        let (mut baseline, mut periods) =
+            (Baseline { lifetimes, outlasted, ..Baseline::default() }, Vec::new());
         for RunRecord { history, execution, .. } in runs {
             let calls = history.apps.iter().flat_map(|app| history.calls_of(app));
             baseline.calls.extend(calls.clone().map(|it| kind_of_call(&it.call)));
-            let ttls = calls.filter_map(|it| Some(it.renewal()?.1)).filter(|it| *it <= TTL_MAX);
-            baseline.ttl = baseline.ttl.max(ttls.max());
-            // An exit is expected if the application has `restart=`.
-            for exit in history.exits.iter().filter(|it| !it.requested && !it.expected) {
-                let Some(app) = history.app_on(exit.member) else { continue };
-                let started =
-                    history.facts().processes.starts(exit.member).next().unwrap_or(exit.at);
-                baseline.lifetimes.insert(history.app_name(app).to_owned(), exit.at.since(started));
+            for (_, ttl) in calls.filter_map(|it| it.renewal()) {
+                let longest =
+                    if ttl <= TTL_MAX { &mut baseline.ttl } else { &mut baseline.excessive_ttl };
+                *longest = Some(ttl).max(*longest);
             }
+            let startups = history
+                .apps
+                .iter()
+                .filter_map(|app| age(history, app, history.calls_of(app).next()?.invoked));
+            baseline.startup =
+                startups.filter(|it| *it > SETTLED).fold(baseline.startup, Duration::max);
             let ends = execution.runs.iter().skip(1).chain([&history.ended]);
             periods.extend(
                 execution.runs.iter().zip(ends).map(|(from, until)| (history, *from..*until)),
@@ -71,21 +87,45 @@ impl Baseline {
     }
 
     fn habits_in(&self, history: &History, period: &Range<Time>) -> BTreeMap<Habit, usize> {
+        let names = Vec::from_iter(history.apps.iter().map(|it| history.app_name(it)));
         let mut counts = BTreeMap::new();
         for app in
             history.apps.iter().filter(|it| !self.lifetimes.contains_key(history.app_name(it)))
         {
             for (_, activity) in Activity::WORDS {
                 let keys = shown(history, app, activity, period);
-                for prefix in BTreeSet::from_iter(
-                    keys.iter().flat_map(|key| [None, stem(&key.0, history.app_name(app))]),
-                ) {
+                let stems =
+                    keys.iter().flat_map(|key| stems(&key.0, history.app_name(app), &names));
+                for prefix in BTreeSet::from_iter(stems) {
                     *counts.entry((activity, prefix)).or_default() += 1;
                 }
             }
         }
         counts
     }
+}
+
+/// How long after its first start an application has reached a time.
+fn age(history: &History, app: &App, at: Time) -> Option<Duration> {
+    Some(at.since(history.facts().processes.starts(app.host?).next()?))
+}
+
+/// The applications that exit by themselves, if all their copies always do. Otherwise a race may
+/// decide which one stays.
+fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<String, Duration> {
+    let lifetime = |history: &History, name: &str| {
+        let app = history.apps.iter().find(|it| history.app_name(it) == name)?;
+        // An exit is expected if the application has `restart=`.
+        let mut exits = history.exits.iter().filter(|it| !it.requested && !it.expected);
+        age(history, app, exits.find(|it| Some(it.member) == app.host)?.at)
+    };
+    let longest = |command: &str| {
+        let copies = commands.iter().filter(|it| *it.1 == command);
+        let mut all =
+            copies.flat_map(|(name, _)| runs.iter().map(|run| lifetime(&run.history, name)));
+        all.try_fold(Duration::ZERO, |longest, it| Some(longest.max(it?)))
+    };
+    commands.iter().filter_map(|(name, it)| Some(((*name).to_owned(), longest(it)?))).collect()
 }
 
 /// The users with which a run's applications have tried to log in. Empty if one of them calls the
@@ -108,21 +148,39 @@ pub(super) fn users(history: &History) -> BTreeMap<String, String> {
 }
 
 fn implies(one: &Habit, other: &Habit) -> bool {
+    use Activity::{Calling, Registered, Renewing, Writing};
+    let [longer, shorter] = [one, other].map(|it| it.1.as_deref().unwrap_or_default());
     one != other
-        && other.1.is_none()
-        && (one.0 == other.0 || (one.0, other.0) == (Activity::Registered, Activity::Renewing))
+        && longer.starts_with(shorter)
+        && (one.0 == other.0
+            || matches!((one.0, other.0), (Registered, Renewing) | (Writing, Calling)))
 }
 
-/// The part of a key that another process or run would have too. It ends before the first segment
-/// with the application's name, or with a digit as in addresses, lease IDs and counters.
-fn stem(key: &[u8], name: &str) -> Option<String> {
-    let is_fixed = |segment: &&str| {
-        segment.chars().all(|it| it.is_ascii_graphic() && !it.is_ascii_digit())
-            && !segment.split(|it: char| !it.is_alphanumeric()).any(|word| word == name)
-    };
-    let stem =
-        String::from_iter(String::from_utf8_lossy(key).split_inclusive('/').take_while(is_fixed));
-    (!stem.is_empty()).then_some(stem)
+/// The prefixes of a key that another process or run would have too, with a placeholder for the
+/// application's own name. They end before the first segment with another application's name, or
+/// with a number as in addresses, lease IDs and counters. A segment such as `v1` has none.
+fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
+    let is_separator = |it: char| !it.is_ascii_alphanumeric();
+    let (mut stems, mut stem) = (vec![None], String::new());
+    for segment in String::from_utf8_lossy(key).split_inclusive('/') {
+        for piece in segment.split_inclusive(is_separator) {
+            let word = piece.trim_end_matches(is_separator);
+            let is_number = word.starts_with(|it: char| it.is_ascii_digit())
+                || word.matches(char::is_numeric).count() > 2;
+            if word == own {
+                stem += &piece.replacen(word, OWN_NAME, 1);
+            } else if is_number
+                || names.contains(&word)
+                || piece.chars().any(|it| !it.is_ascii_graphic() || it == '$')
+            {
+                return stems;
+            } else {
+                stem += piece;
+            }
+        }
+        stems.push(Some(stem.clone()));
+    }
+    stems
 }
 
 /// A clause that follows "without faults,".
@@ -139,8 +197,31 @@ impl fmt::Display for Baseline {
             (false, true) => write!(out, "the applications call etcd")?,
             (false, false) => write!(out, "the applications {}", words::and(what))?,
         }
+        if let Some(ttl) = self.excessive_ttl {
+            write!(out, "; no fault outlasts their TTL of {} s", ttl.as_secs())?;
+        }
+        if let Some(length) = self.outlasted {
+            write!(out, "; what still runs after {} s is taken for a service", length.as_secs())?;
+        }
         self.lifetimes
             .iter()
             .try_for_each(|(name, it)| write!(out, "; {name} exits after {}", time(it)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_stem_ends_where_another_run_would_have_another_key() {
+        for (key, stem) in [
+            ("/k8s/v1/routes", "/k8s/v1/routes"),
+            ("/services/a1-http", "/services/${name}-http"),
+            ("/peers/a2/state", "/peers/"),
+            ("/lock/b21941f297c1603", "/lock/"),
+            ("/nodes/10.0.0.1:80", "/nodes/"),
+        ] {
+            let longest = super::stems(key.as_bytes(), "a1", &["a1", "a2"]).pop().flatten();
+            assert_eq!(longest.as_deref(), Some(stem));
+        }
     }
 }

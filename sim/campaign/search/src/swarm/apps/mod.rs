@@ -3,16 +3,19 @@
 
 mod baseline;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_harness::run::WARNABLE;
 use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_language::apps::split;
 use detsim_language::ast::{Action, Expect, Flag, Statement, Target};
 use detsim_language::value::{Value, show_duration};
 use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{Activity, RunRecord, Verdict};
 
 pub use self::baseline::Baseline;
+use self::baseline::SETTLED;
 use super::lineup::Turn;
 use super::profiles::{ProfileLines, SwarmProfile, add_flag};
 use super::{Drawn, Swarm};
@@ -21,6 +24,8 @@ use super::{Drawn, Swarm};
 const PHASE: Duration = Duration::from_secs(30);
 /// The longest wait between two faults of a nemesis.
 const PACE: Duration = Duration::from_secs(6);
+/// How long a test may take without faults.
+const TEST_MAX: &str = "1h";
 /// The administrator, and its password unless an application has another.
 const ROOT: &str = "root";
 /// In `THEMES`, a restore from a snapshot, which is no nemesis.
@@ -36,7 +41,8 @@ const CALLS: Applies =
     |it| !it.lifetimes.is_empty() || it.habits.keys().any(|it| it.0 != Activity::Watching);
 const WRITES: Applies = |it| {
     it.calls.contains("write")
-        && (!it.lifetimes.is_empty() || it.habits.contains_key(&(Activity::Calling, None)))
+        && (!it.lifetimes.is_empty()
+            || it.habits.keys().any(|it| matches!(it.0, Activity::Calling | Activity::Writing)))
 };
 /// A program that ends by itself may not be meant to run twice.
 const IS_SERVICE: Applies = |it| it.lifetimes.is_empty();
@@ -81,7 +87,7 @@ pub struct AppSwarm<'a> {
 
 impl AppSwarm<'_> {
     /// Finds out what the applications do without faults. `run` runs a script with a seed: twice,
-    /// or three times if the applications turn out to need users.
+    /// and again if the applications turn out to need users or more time.
     pub fn learn(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
         let mut known = Baseline::default();
         let mut first = run(&self.without_faults(&known, 1), 1);
@@ -89,22 +95,35 @@ impl AppSwarm<'_> {
         if !known.users.is_empty() {
             first = run(&self.without_faults(&known, 1), 1);
         }
+        let given = Turn::alone(self.profile, 1).expand();
+        let commands = BTreeMap::from_iter(commands(&given));
+        let seen = Baseline::of(std::slice::from_ref(&first), &commands);
+        if seen.ttl > Some(PHASE) || !seen.startup.is_zero() {
+            (known.ttl, known.startup) = (seen.ttl, seen.startup);
+            first = run(&self.without_faults(&known, 1), 1);
+        }
         let runs = [first, run(&self.without_faults(&known, 2), 2)];
         let failure = runs
             .iter()
             .find(|it| it.verdict > Verdict::Undecided)
             .map(|it| self.without_faults(&known, it.seed));
-        Baseline { users: known.users, failure, ..Baseline::of(&runs) }
+        let mut baseline = Baseline::of(&runs, &commands);
+        (baseline.users, baseline.failure) = (known.users, failure);
+        baseline
     }
 
     fn without_faults(&self, known: &Baseline, seed: u64) -> Script {
         let given = Turn::alone(self.profile, seed).expand();
-        let mut lines = self.beginning(given, known, seed, "The applications run without faults.");
-        let period = format!(
-            "{}\nget \"\\0\" to=\"\\0\"; expect any",
-            Statement::Run(PHASE.max(self.swarm.faults))
+        let tests = commands(&given).filter(|it| is_test(it.1));
+        let exits = Vec::from_iter(
+            tests.map(|(name, _)| format!("expect {name} exits code=0 within={TEST_MAX}")),
         );
-        lines.extend(["wait 10s", &period, &period, "check all"].map(str::to_owned));
+        let mut lines = self.beginning(given, known, seed, "The applications run without faults.");
+        // Each period must see a renewal.
+        let run = Statement::Run(PHASE.max(self.swarm.faults).max(known.ttl.unwrap_or_default()));
+        let period = format!("{run}\nget \"\\0\" to=\"\\0\"; expect any");
+        lines.extend([Statement::Wait(SETTLED).to_string(), period.clone(), period]);
+        lines.extend(exits.into_iter().chain(["check all".to_owned()]));
         self.script(&lines)
     }
 
@@ -115,7 +134,9 @@ impl AppSwarm<'_> {
         let lasting =
             Vec::from_iter(app_names(&given).filter(|it| !baseline.lifetimes.contains_key(*it)));
         // Faults must come while a program runs, even if it is done within milliseconds.
-        let life = baseline.lifetimes.values().max().filter(|it| lasting.is_empty() && **it < PACE);
+        let longest =
+            baseline.lifetimes.values().max().map(|it| it.saturating_sub(baseline.startup));
+        let life = longest.filter(|it| lasting.is_empty() && *it < PACE);
         let more = if life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
         let mut nemeses = self.nemeses(baseline, &given, (seed, more), stream);
         let features = Vec::from_iter(nemeses.iter().map(|it| format!("nemesis {}", kind(it))));
@@ -132,7 +153,9 @@ impl AppSwarm<'_> {
         let phase = given.faults.unwrap_or(match life {
             // At that pace, there would be thousands of faults that take no time.
             Some(_) if nemeses.iter().all(|it| INSTANT.contains(&kind(it))) => 4 * pace,
-            _ => PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)),
+            _ => {
+                PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)).max(longest.unwrap_or_default())
+            }
         });
         let pace = pace.min(phase / 2);
         if restores {
@@ -200,7 +223,11 @@ impl AppSwarm<'_> {
             add_flag(&mut given.flags, Flag::new("bcrypt-cost", "4"));
         }
         let is_started = |name: &&str| {
-            given.scripted().any(|it| matches!(it, Statement::Do(Action::Start(start)) if start.targets.contains(&Target::Name((*name).to_owned()))))
+            let target = Target::Name((*name).to_owned());
+            given.scripted().any(|it| match it {
+                Statement::Do(Action::Start(start)) => start.targets.contains(&target),
+                _ => false,
+            })
         };
         let idle = Vec::from_iter(app_names(&given).filter(|it| !is_started(it))).join(" ");
         let servers = self.swarm.server_options(&Streams::new(seed), &given);
@@ -218,6 +245,9 @@ impl AppSwarm<'_> {
         lines.extend(authentication(baseline));
         lines.extend(given.requests.iter().map(Statement::to_string));
         lines.extend((!idle.is_empty()).then(|| format!("start {idle}")));
+        // Faults begin just before the first call.
+        let startup = baseline.startup.checked_sub(Duration::from_millis(10));
+        lines.extend(startup.map(|it| Statement::Wait(it).to_string()));
         lines.extend(given.workloads.into_iter().map(|it| Statement::Workload(it).to_string()));
         lines
     }
@@ -232,11 +262,23 @@ fn kind(nemesis: &str) -> &str {
     nemesis.split(' ').next().unwrap_or_default()
 }
 
+/// The name and the command of each application.
+fn commands(given: &ProfileLines) -> impl Iterator<Item = (&str, &str)> {
+    given.apps.iter().filter_map(|it| match it {
+        Statement::App { name, settings } => Some((&**name, settings.text("cmd")?)),
+        _ => None,
+    })
+}
+
 fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
-    given
-        .apps
-        .iter()
-        .filter_map(|it| if let Statement::App { name, .. } = it { Some(&**name) } else { None })
+    commands(given).map(|it| it.0)
+}
+
+/// A test of Go or pytest has no result until it exits, so it must never be taken for a service.
+fn is_test(command: &str) -> bool {
+    let words = split(command).unwrap_or_default().1;
+    words.first().is_some_and(|it| it.ends_with(".test") || it.ends_with("pytest"))
+        || words.iter().any(|it| it == "pytest" || it.starts_with("-test."))
 }
 
 /// Creates the applications' users, with all permissions.
@@ -269,9 +311,10 @@ fn restore(members: &[String], lost: Duration) -> String {
 
 /// The applications must finish, or go on as they do without faults.
 fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
-    let finite = app_names(given).filter(|it| !lasting.contains(it));
-    let mut lines =
-        Vec::from_iter(finite.map(|name| format!("expect {name} exits code=0 within=5m")));
+    let finite = app_names(given).filter_map(|it| baseline.lifetimes.get_key_value(it));
+    let mut lines = Vec::from_iter(finite.map(|(name, life)| {
+        format!("expect {name} exits code=0 within={}m", 5 + life.as_secs() / 60)
+    }));
     // Their own assertions may need some time to notice what they have missed.
     lines.extend((!lasting.is_empty()).then(|| Statement::Wait(PHASE).to_string()));
     lines.extend(login(baseline));

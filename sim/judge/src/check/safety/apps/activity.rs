@@ -32,8 +32,9 @@ pub fn shown(
                 watches_of(history, app).into_iter().filter(|it| works(history, app, it, period));
             working.map(|it| it.request.key.clone()).collect()
         }
-        Activity::Calling => keyless(calls.any(|it| {
+        Activity::Calling | Activity::Writing => keyless(calls.any(|it| {
             it.reply().is_some()
+                && (activity == Activity::Calling || it.call.is_mutation())
                 && matches!(
                     it.call,
                     Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)

@@ -121,7 +121,7 @@ impl Gap<'_> {
         let span = broken.span();
         let overlaps =
             |(read, _): (Span<'_>, i64)| read.holds(span.start()) || span.holds(read.start());
-        // A revision from one of its own answers may be a new beginning that the application has chosen.
+        // A revision from one of its own answers may be a deliberate new beginning.
         let is_chosen = calls
             .iter()
             .filter_map(|it| it.reply())

@@ -67,8 +67,8 @@ pub(super) struct Facts<'a> {
     by_lease: BTreeMap<i64, Vec<Blob>>,
     /// Fenced puts of unknown outcome, by key and value.
     doubtful: BTreeMap<(Blob, Blob), (Blob, i64, &'a Operation)>,
-    /// Versions written with `ignore_value`: their value does not identify their writer.
-    copies: BTreeSet<(&'a Blob, i64)>,
+    /// Versions that an acknowledged put has written.
+    acknowledged: BTreeSet<(&'a Blob, i64)>,
     /// Keys that an `ignore_value` put of unknown outcome may have rewritten, at any revision.
     kept: BTreeSet<&'a Blob>,
 }
@@ -81,7 +81,7 @@ impl<'a> Facts<'a> {
         if facts.contests.is_empty() {
             return facts;
         }
-        facts.identify_copies(history);
+        facts.identify_writers(history);
         let unknown =
             history.operations.iter().filter(|it| matches!(completion(it), Completion::Unknown));
         unknown.for_each(|it| facts.mark_uncertain(it));
@@ -301,23 +301,22 @@ impl<'a> Facts<'a> {
         self.vacancies.push(Vacancy { prefix, from, to, revision: at, operation });
     }
 
-    /// Finds the versions whose value was copied by an `ignore_value` put.
-    fn identify_copies(&mut self, history: &'a History) {
+    /// Finds the versions whose writer is known, and the keys whose values cannot tell it.
+    fn identify_writers(&mut self, history: &'a History) {
         for operation in &history.operations {
-            let keeping = attempts(&operation.call).into_iter().map(|attempt| attempt.put);
-            let mut keeping = keeping.filter(|put| put.ignore_value).peekable();
             match completion(operation) {
-                _ if keeping.peek().is_none() => {}
                 Completion::Answered(reply) => {
                     for step in taken(&operation.call, reply).steps {
-                        if let Step::Put { put, revision, .. } = step
-                            && put.ignore_value
-                        {
-                            self.copies.insert((&put.key, revision));
+                        if let Step::Put { put, revision, .. } = step {
+                            self.acknowledged.insert((&put.key, revision));
                         }
                     }
                 }
-                Completion::Unknown => self.kept.extend(keeping.map(|put| &put.key)),
+                Completion::Unknown => {
+                    let keeping =
+                        attempts(&operation.call).into_iter().filter(|it| it.put.ignore_value);
+                    self.kept.extend(keeping.map(|it| &it.put.key));
+                }
                 Completion::Refused(_) | Completion::Failed => {}
             }
         }
@@ -345,7 +344,7 @@ impl<'a> Facts<'a> {
     /// A value names its writer only if no other operation may have written it. An application can
     /// well repeat one.
     fn drop_ambiguous(&mut self, history: &History) {
-        for operation in &history.operations {
+        for operation in history.operations.iter().filter(|it| it.reply().is_none()) {
             for Attempt { put, .. } in attempts(&operation.call) {
                 let written = (put.key.clone(), put.value.clone());
                 if self.doubtful.get(&written).is_some_and(|it| it.2.id != operation.id) {
@@ -357,7 +356,7 @@ impl<'a> Facts<'a> {
 
     /// Records a fenced write of unknown outcome as applied if `kv` holds its value.
     fn doubted(&mut self, kv: &KeyValue) {
-        if self.copies.contains(&(&kv.key, kv.mod_revision)) {
+        if self.acknowledged.contains(&(&kv.key, kv.mod_revision)) {
             return;
         }
         let written = (kv.key.clone(), kv.value.clone());

@@ -154,7 +154,10 @@ fn a_stale_write_of_unknown_outcome_is_identified_by_its_value() {
     script.ok(90, 91, Call::Range(range), 7, Body::Range(listed(&[seen])));
     assert_eq!(rules(&script), ["stale-fenced-write", "stale-fenced-write"]);
     // An application's next holder may well write the same value.
-    script.put(85, 86, "shared", "by 2", 7);
+    let next = script.put(85, 86, "shared", "by 2", 7);
+    assert_eq!(rules(&script), NOTHING);
+    script.history.operations[next.0 as usize].outcome =
+        script.history.operations[op.0 as usize].outcome.clone();
     assert_eq!(rules(&script), NOTHING);
 }
 

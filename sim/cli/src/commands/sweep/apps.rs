@@ -110,10 +110,10 @@ impl AppArgs {
 
 /// A scenario under the name by which `replay` finds it, given the file of [`AppArgs::save`].
 pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, Loaded> {
-match file.filter(|_| scenario.name == NAME) {
-Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),
-None => Cow::Borrowed(scenario),
-}
+    match file.filter(|_| scenario.name == NAME) {
+        Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),
+        None => Cow::Borrowed(scenario),
+    }
 }
 
 /// Keeps a run from counting as a test if one of its applications has never reached etcd.

@@ -320,14 +320,16 @@ fn sweep_one(
             let drawn = suite.draw(job.scenario, job.seed);
             generated = job.scenario.drawn(drawn.script);
             let job = Job { scenario: &generated, ..*job };
-(job, 0, (drawn.features, drawn.profiles), generated.text())
+            (job, 0, (drawn.features, drawn.profiles), generated.text())
         }
         Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
             (*job, 0, Default::default(), job.scenario.text())
         }
         Task::Given(job) => (*job, 0, Default::default(), String::new()),
-        Task::BuiltIn(job) => { let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
-(*job, 0, Default::default(), script.to_string()) }
+        Task::BuiltIn(job) => {
+            let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
+            (*job, 0, Default::default(), script.to_string())
+        }
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = Loaded::generated(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);

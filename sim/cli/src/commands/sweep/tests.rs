@@ -15,7 +15,7 @@ use super::*;
 /// The result of a seed with a short fault phase.
 pub fn swept(seed: u64) -> SeedResult {
     let suite = Suite::new(&command(&["--faults", "1s"]).suite).expect("it names nothing");
-    sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, 0).0
+    sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, None, 0).0
 }
 
 fn runs_of(arguments: &[&str]) -> Vec<RunSummary> {

@@ -117,6 +117,12 @@ fn a_sweep_says_when_it_has_not_tested_its_application() {
     let long_test = "--app=bash -c 'sleep 3m; exit 1' -test.v";
     sweep(&workdir, &[long_test, "--seeds=1..1"], 4, &["app without faults"]);
     sweep(&workdir, &["--app=false", "--seeds=1..1"], 4, &["app without faults"]);
+    sweep(
+        &workdir,
+        &[&long_test.replace("exit 1", "exit 0"), "--show=1"],
+        0,
+        &["a1 exits after 180"],
+    );
     let lines = "cluster n1 n2 n3\napp a cmd=\"bash client.sh ${n1.host} watch\"\n";
     let none = "no fault was injected while an application ran";
     std::fs::write(

@@ -205,6 +205,24 @@ fn a_data_directory_is_restored_with_a_warning_and_left_as_it_is() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full rehearsals"]
+fn a_backup_belongs_to_no_cluster_that_was_founded_on_empty_disks() {
+    let workdir = Workdir::new("rehearse-founded");
+    let restore = format!(
+        "backup b file={FIXTURES}/deployments/backups/bumped.db\n\
+         restore all wipe from=b token=other\nstart all\nput a 1\nkill all\n"
+    );
+    let found = "start all wipe\nput b 1\nkill all\n";
+    for (steps, code, said) in
+        [([&restore, found], 1, "lost-write"), ([found, &restore], 0, "passed")]
+    {
+        write(&workdir, "it.scenario", format!("cluster n1\n{}check all\n", steps.concat()));
+        let run = "run it.scenario --seed 1 --shrink 0s --server etcd=3.7";
+        Done::of(&workdir, run).assert(code, &[said]);
+    }
+}
+
+#[test]
 fn a_bad_backup_has_its_own_exit_code_and_a_page() {
     let workdir = Workdir::new("rehearse-bad");
     let snapshot = std::fs::read(format!("{FIXTURES}/database/3.6/snapshot.db")).unwrap();

@@ -182,12 +182,23 @@ impl Control<'_> {
                     Some(_) => it.cluster == first,
                     None => it.initial_cluster == listed && it.token.as_deref() == token,
                 };
-                self.cluster.generations.origins.iter().rposition(predicate).map_or(0, |at| at + 1)
+                let restored = self.cluster.generations.origins.iter().rposition(predicate);
+                restored.map_or(self.first_generation(), |at| at + 1)
             }
         };
         if generation != self.cluster[member].membership.generation {
             self.enter(member, generation);
         }
+    }
+
+    /// The cluster with which the run began. If that was restored from an imported snapshot, a
+    /// cluster that is founded on empty disks takes its place, and has lost its data.
+    fn first_generation(&self) -> usize {
+        let restored = self.history.restored.first().and_then(|it| it.entered.first());
+        usize::from(
+            restored
+                .is_some_and(|(_, at)| self.history.processes.iter().all(|it| *at <= it.started)),
+        )
     }
 
     /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.

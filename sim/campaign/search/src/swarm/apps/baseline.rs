@@ -115,9 +115,9 @@ fn age(history: &History, app: &App, at: Time) -> Option<Duration> {
 fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<String, Duration> {
     let lifetime = |history: &History, name: &str| {
         let app = history.apps.iter().find(|it| history.app_name(it) == name)?;
-        // An exit is expected if the application has `restart=`.
-        let mut exits = history.exits.iter().filter(|it| !it.requested && !it.expected);
-        age(history, app, exits.find(|it| Some(it.member) == app.host)?.at)
+        // With `restart=`, it runs again.
+        let host = app.host.filter(|it| history.facts().processes.starts(*it).count() == 1)?;
+        age(history, app, history.own_exits().find(|it| it.member == host)?.at)
     };
     let longest = |command: &str| {
         let copies = commands.iter().filter(|it| *it.1 == command);

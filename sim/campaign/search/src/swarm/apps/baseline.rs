@@ -117,7 +117,7 @@ fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<St
         let app = history.apps.iter().find(|it| history.app_name(it) == name)?;
         // With `restart=`, it runs again.
         let host = app.host.filter(|it| history.facts().processes.starts(*it).count() == 1)?;
-        age(history, app, history.own_exits().find(|it| it.member == host)?.at)
+        age(history, app, history.exits.iter().find(|it| it.member == host && !it.requested)?.at)
     };
     let longest = |command: &str| {
         let copies = commands.iter().filter(|it| *it.1 == command);

@@ -2,12 +2,16 @@
 //! the keys again. The member has then kept its guarantees, but the application's view has a hole.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_record::{App, Call, History, OpId, Operation, Rule, Time, Watch, Watched, words};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::steps::{Step, taken};
 use crate::model::{Change, Model, Span};
+
+/// An application may take this long to repeat a read that has failed.
+const RETRY: Duration = Duration::from_secs(5);
 
 /// A watch of an application that its member has created.
 pub(super) struct AppWatch<'a> {
@@ -95,7 +99,12 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
             next,
             calls: calls.filter(|it| !matches!(it.call, Call::Watch(_))).collect(),
         };
-        if let Some((rule, how)) = gap.violation(model) {
+        let violation = gap.violation(model);
+        if matches!(violation, Some((Rule::WatchGap, _))) && was_reading(history, app, next, exited)
+        {
+            report
+                .not_checked("a resumed watch whose process ended while it tried to read the keys");
+        } else if let Some((rule, how)) = violation {
             let (name, key) = (history.app_name(app), words::blob(&broken.request.key));
             report.find(
                 rule,
@@ -104,6 +113,17 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
             );
         }
     }
+}
+
+/// Whether a process has ended during a read of a watch's keys, or before it could repeat that.
+fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time) -> bool {
+    history.calls_of(app).any(|it| {
+        let Call::Range(range) = &it.call else { return false };
+        it.reply().is_none()
+            && watch.span().holds(&range.key)
+            && it.invoked <= exited
+            && exited.before(RETRY) <= it.completed
+    })
 }
 
 /// Revisions that neither a broken watch nor its successor covers.

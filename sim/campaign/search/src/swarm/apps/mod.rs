@@ -10,7 +10,7 @@ use detsim_harness::run::WARNABLE;
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::apps::split;
 use detsim_language::ast::{Action, Expect, Flag, Statement, Target};
-use detsim_language::value::{Value, show_duration};
+use detsim_language::value::{Value, quoted_if_needed, show_duration};
 use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{Activity, RunRecord, Verdict};
 
@@ -287,19 +287,16 @@ fn authentication(baseline: &Baseline) -> Vec<String> {
     let mut users = baseline.users.clone();
     users.entry(ROOT.to_owned()).or_insert(ROOT.to_owned());
     let add = |(user, password): (&String, &String)| {
-        format!("user add {0} password={1}\nuser grant {0} root", quoted(user), quoted(password))
+        let (user, password) = (quoted_if_needed(user), quoted_if_needed(password));
+        format!("user add {user} password={password}\nuser grant {user} root")
     };
     users.iter().map(add).chain(["auth enable".to_owned(), login]).collect()
 }
 
 /// Gets a new token for the scenario's own requests, if they need one.
 fn login(baseline: &Baseline) -> Option<String> {
-    let password = quoted(baseline.users.get(ROOT).map_or(ROOT, String::as_str));
+    let password = quoted_if_needed(baseline.users.get(ROOT).map_or(ROOT, String::as_str));
     (!baseline.users.is_empty()).then(|| format!("login root password={password} timeout=60s"))
-}
-
-fn quoted(text: &str) -> String {
-    Value::Text(text.to_owned()).to_string()
 }
 
 /// Restores the cluster as etcd advises, which loses the writes of some time.

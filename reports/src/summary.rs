@@ -256,8 +256,9 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         {
             let _ = writeln!(text, "  {}: {}", run.scenario, run.explanation);
         }
-        if !first.consequences.is_empty() {
-            let _ = writeln!(text, "  consequences: {}", diagnosis::list(&first.consequences, 3));
+        let consequences = first.small.as_ref().map_or(&first.consequences, |it| &it.consequences);
+        if !consequences.is_empty() {
+            let _ = writeln!(text, "  consequences: {}", diagnosis::list(consequences, 3));
         }
         let mut named = BTreeSet::new();
         for run in &group.runs {

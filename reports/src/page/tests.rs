@@ -352,13 +352,7 @@ fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
     history.wrote(ops[1], 3001, 2);
     let mut history = history.run.history;
     let entered = vec![(MemberIndex(0), ms(2000))];
-    history.restored.push(Restored {
-        saved: ops[0],
-        bumped: 0,
-        founders: 1,
-        entered,
-        content: None,
-    });
+    history.restored.push(Restored { saved: ops[0], founders: 1, entered, ..Restored::default() });
     for (operation, cluster) in history.operations.iter_mut().zip([7, 8]) {
         let Some(Outcome::Ok(reply)) = &mut operation.outcome else { panic!("no reply") };
         reply.header.cluster_id = cluster;

@@ -439,3 +439,49 @@ fn a_restart_is_followed_by_an_audit_of_the_past() {
     });
     assert_eq!(run.verdict, Verdict::Safety);
 }
+
+/// Requires a finding after an edit of a run's history, with its internals.
+#[track_caller]
+fn finds(run: &RunRecord, rule: &str, edit: impl Fn(&mut History)) {
+    let [run, _] = judged(run, edit);
+    assert!(run.findings.iter().any(|it| it.is_named(rule)), "{:?}", run.findings);
+}
+
+fn spoil_peer_url(history: &mut History) {
+    let list = history.operations.iter_mut().find(|it| matches!(it.call, Call::MemberList { .. }));
+    let Some(Outcome::Ok(Reply { body: Body::Members { members, .. }, .. })) =
+        &mut list.expect("the script has one").outcome
+    else {
+        panic!("it has failed")
+    };
+    members[0].peer_urls = vec!["http://elsewhere:2380".to_owned()];
+}
+
+#[test]
+fn a_forced_cluster_keeps_its_earlier_log_and_all_its_roles() {
+    let lines = "option forced-loss\ncluster n1 n2 n3 strict-reconfig-check=false\nstart all\n\
+                 move-leader n1\nmember n4\nmember-add n4 learner\nmember-list\nput a 1\nput a 2\n\
+                 wait 1s\nkill n3\nput a 3 via=n1\nkill n1 n2\nstart n3 force-new-cluster=true\n\
+                 get a timeout=20s\ncheck all\n";
+    let run = simulate(lines, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    assert!(run.internals.discarded.is_some());
+    finds(&run, "membership", spoil_peer_url);
+    finds(&run, "answers/wrong-field", |history| reply(history).header.raft_term += 1);
+    finds(&run, "answers/false-error", fails("rpc not supported for learner"));
+}
+
+#[test]
+fn a_restored_member_has_a_peer_url_that_the_restore_was_given() {
+    let run = passing("put a 1\nsave s\nkill n1\nrestore n1 wipe from=s\nstart n1\nmember-list");
+    finds(&run, "membership", spoil_peer_url);
+}
+
+#[test]
+fn a_member_that_serves_again_knows_its_leader() {
+    let run = passing("put a 1\npower-loss n1\nstart n1\nget a\nstatus");
+    finds(&run, "answers/wrong-field", |history| {
+        let Body::Status { leader, .. } = &mut reply(history).body else { panic!("no status") };
+        *leader = 0;
+    });
+}

@@ -265,5 +265,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [3_159_260_341, 3_942_618_199]);
+    assert_eq!([long, short], [4_209_312_880, 2_863_793_063]);
 }

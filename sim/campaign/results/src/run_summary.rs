@@ -156,6 +156,9 @@ pub struct ShrunkRun {
     /// Its failure in one sentence.
     #[serde(default)]
     pub explanation: String,
+    /// The other rules that it violates, with their numbers of findings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<(String, u64)>,
     /// Relative path of its scenario.
     pub scenario: String,
     /// Relative path of its page.

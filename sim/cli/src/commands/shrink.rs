@@ -117,9 +117,11 @@ impl AutoShrinkArgs {
         }
         let shrunk = shrink_run(&loaded, record, choice, self.shrink, campaign.workers)?;
         let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };
+        let RunSummary { explanation, consequences, .. } = RunSummary::of(&shrunk.record);
         let small = ShrunkRun {
             needs: shrink::needs(&shrunk.record, registry().vocabulary()) + unfinished,
-            explanation: RunSummary::of(&shrunk.record).explanation,
+            explanation,
+            consequences,
             scenario: format!("{name}-small.scenario"),
             page: format!("{name}-small.html"),
         };

@@ -120,10 +120,19 @@ impl Control<'_> {
         let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
         let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
         let at = known.unwrap_or_else(|| {
+            let urls = origin.initial_cluster.split(',').filter_map(|it| it.split_once('='));
+            let peer_urls = urls.map(|(_, url)| url.trim().to_owned()).collect();
             self.cluster.generations.origins.push(origin);
             let (entered, content) =
                 (Vec::new(), self.cluster.generations.contents.get(&saved).cloned());
-            self.history.restored.push(Restored { saved, bumped, founders, entered, content });
+            self.history.restored.push(Restored {
+                saved,
+                bumped,
+                founders,
+                peer_urls,
+                entered,
+                content,
+            });
             self.cluster.generations.origins.len() - 1
         });
         if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {

@@ -100,9 +100,11 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     if unanswered.any(|it| matches!(it.call, Call::Compact { physical: true, .. })) {
         return Some("a physical compaction");
     }
+    // The check is slow only while it waits for a peer that does not answer.
+    let has_peer = history.processes.iter().any(|it| it.member != member);
     process
         .flag("corrupt-check-time")
-        .filter(|it| !["0", "0s"].contains(it))
+        .filter(|it| has_peer && !["0", "0s"].contains(it))
         .map(|_| "its periodic corruption check")
 }
 
@@ -355,6 +357,11 @@ mod tests {
             let mut script = Script::new();
             let flags = vec![("corrupt-check-time".to_owned(), period.to_owned())];
             script.history.processes.push(ServerProcess { release, flags, ..Default::default() });
+            assert_eq!(slow_stop(&script.history, MemberIndex(0)), None);
+            script
+                .history
+                .processes
+                .push(ServerProcess { member: MemberIndex(1), ..Default::default() });
             script.invoke_at(member, 1, Call::Compact { revision: 2, physical });
             slow_stop(&script.history, MemberIndex(0)).is_some()
         };

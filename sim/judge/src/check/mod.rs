@@ -39,9 +39,10 @@ use self::safety::{
 use self::support::concurrency::Expanded;
 use self::support::floors::Floors;
 use self::support::generations::Generation;
+use self::support::parts::undecoded::Undecoded;
+use self::support::parts::{self, forced};
 use self::support::progress::Progress;
-use self::support::undecoded::Undecoded;
-use self::support::{forced, generations, limits};
+use self::support::{generations, limits};
 use self::white_box::{flags, log, membership, raft, replicas, resources};
 
 pub use detsim_record::Exemption;
@@ -78,37 +79,69 @@ pub(crate) fn unabridged(
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
+    let forced = internals.and_then(|it| of_forced_cluster(history, it, selection));
+    forced.unwrap_or_else(|| of_decoded_calls(history, internals, selection))
+}
+
+/// Checks a run in which `--force-new-cluster` may have discarded committed entries: with its log
+/// until they existed, and as a whole without. `None` for any other run.
+fn of_forced_cluster(
+    history: &History,
+    internals: &Internals,
+    selection: &Selection,
+) -> Option<Vec<CheckReport>> {
     let exemption = Exemption::ForcedNewCluster;
-    let at_risk = internals.and_then(|it| forced::period_at_risk(history, it));
-    if let Some(since) =
-        at_risk.as_ref().map(|it| *it.start()).or(internals.and_then(|it| it.discarded))
-        && !selection.withheld().contains(&exemption)
-    {
-        let kept = at_risk.map(|period| forced::without_responses(history, &period));
-        // That a request was answered in time stays true, whatever became of its effect.
-        let is_of_time =
-            |it| matches!(it, Checker::Recovery | Checker::Responsiveness | Checker::Monitoring);
-        let mut reports = unabridged(history, None, &selection.only(is_of_time));
-        reports.extend(unabridged(
-            kept.as_ref().unwrap_or(history),
-            None,
-            &selection.only(|it| !is_of_time(it)),
-        ));
-        sort(&mut reports);
-        let mut raft = Report::new(Checker::Raft);
-        exemption.rules().for_each(|rule| raft.exempt(rule, exemption.since(since)));
-        if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {
-            report.append(raft.finish());
-        }
-        return reports;
+    let at_risk = forced::period_at_risk(history, internals);
+    let since = at_risk.as_ref().map(|it| *it.start()).or(internals.discarded)?;
+    if selection.withheld().contains(&exemption) {
+        return None;
     }
+    let kept = at_risk.map(|period| forced::without_responses(history, &period));
+    // That a request was answered in time stays true, whatever became of its effect.
+    let is_of_time =
+        |it| matches!(it, Checker::Recovery | Checker::Responsiveness | Checker::Monitoring);
+    let (kept, roles) = (kept.as_ref().unwrap_or(history), forced::without_log(internals));
+    let mut reports = [
+        of_decoded_calls(history, None, &selection.only(is_of_time)),
+        of_decoded_calls(kept, Some(&roles), &selection.only(|it| it == Checker::Answers)),
+        of_decoded_calls(
+            kept,
+            None,
+            &selection.only(|it| !is_of_time(it) && it != Checker::Answers),
+        ),
+    ]
+    .concat();
+    sort(&mut reports);
+
+    let reads_log = |it| matches!(it, Checker::Log | Checker::Raft | Checker::Membership);
+    for report in reports.iter_mut().filter(|it| it.checker.parse().is_ok_and(reads_log)) {
+        report.not_checked = vec!["the raft log from where --force-new-cluster cut it".to_owned()];
+    }
+    let mut raft = Report::new(Checker::Raft);
+    exemption.rules().for_each(|rule| raft.exempt(rule, exemption.since(since)));
+    let (early, log) = parts::before(history, Some(internals), since);
+    let with_log = of_decoded_calls(&early, log.as_ref(), &selection.only(reads_log));
+    for part in with_log.into_iter().chain([raft.finish()]) {
+        if let Some(report) = reports.iter_mut().find(|it| it.checker == part.checker) {
+            report.append(part);
+        }
+    }
+    Some(reports)
+}
+
+/// Checks a history as far as it has all calls with an effect.
+fn of_decoded_calls(
+    history: &History,
+    internals: Option<&Internals>,
+    selection: &Selection,
+) -> Vec<CheckReport> {
     let Some(undecoded) = Undecoded::of(history, internals) else {
         return of_known_calls(history, internals, selection);
     };
     let is_affected = |it: Checker| undecoded.effective != Time::NEVER && it.needs_all_writes();
     let mut reports = of_known_calls(history, internals, &selection.only(|it| !is_affected(it)));
     if undecoded.effective != Time::NEVER {
-        let (history, internals) = undecoded.before(history, internals);
+        let (history, internals) = parts::before(history, internals, undecoded.effective);
         reports.extend(of_known_calls(&history, internals.as_ref(), &selection.only(is_affected)));
         sort(&mut reports);
     }
@@ -237,9 +270,10 @@ impl Cluster {
     ) -> Cluster {
         let health = Health::of(own.0, own.1, selection.withheld());
         let (linear, mut reports) = (OnceCell::new(), BTreeMap::new());
+        let called = whole.1.and_then(|it| parts::called_cluster(whole.0, it));
         let subject = Subject {
             own,
-            whole,
+            whole: (whole.0, called.as_ref().or(whole.1)),
             selection,
             health,
             linear: &linear,

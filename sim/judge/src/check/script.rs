@@ -152,7 +152,7 @@ impl Script {
     pub fn restore(&mut self, at: u64, saved: OpId, bumped: i64) {
         let entered = self.history.members.indices().map(|member| (member, us(at))).collect();
         self.history.restored =
-            vec![Restored { saved, bumped, founders: 1, entered, content: None }];
+            vec![Restored { saved, bumped, founders: 1, entered, ..Restored::default() }];
     }
 
     /// The next entry of the restored cluster's log.

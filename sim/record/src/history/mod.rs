@@ -236,6 +236,9 @@ pub struct Restored {
     pub bumped: i64,
     /// The number of initial members. The log has one entry for each, which is in no snapshot.
     pub founders: u64,
+    /// The peer URLs in the restore's `--initial-cluster`; none if that is not known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peer_urls: Vec<String>,
     /// Its members, restored or joined later, each with the time it entered the cluster.
     pub entered: Vec<(MemberIndex, Time)>,
     /// What the snapshot holds, if that is known.
@@ -335,6 +338,9 @@ pub struct History {
     /// Revisions up to this one come from an external snapshot of unknown history; 0 for none.
     #[serde(default)]
     pub imported: i64,
+    /// The operations that stand for the import of such a snapshot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub imports: Vec<OpId>,
     /// The restore that the cluster began with, if neither the operations nor a log show its
     /// effect. Only the judge sets it, in the history of a single cluster.
     #[serde(skip)]
@@ -461,6 +467,14 @@ impl History {
     /// The exits other than orderly stops, in order.
     pub fn own_exits(&self) -> impl DoubleEndedIterator<Item = &ProcessExit> {
         self.exits.iter().filter(|exit| !exit.is_orderly_stop())
+    }
+
+    /// The downtimes that the scenario has both begun and ended, unlike those of a crash loop.
+    pub fn imposed_restarts(&self) -> impl Iterator<Item = &Downtime> {
+        self.facts().processes.downtimes.iter().filter(|down| {
+            down.to != Time::NEVER
+                && self.own_exits().all(|it| (it.member, it.at) != (down.host, down.from))
+        })
     }
 
     /// Whether the cluster lost a quorum's data between two times, so that raft may lose writes.

@@ -208,9 +208,9 @@ exemptions! {
     /// `option forced-loss`.
     ForcedNewCluster "forced-new-cluster",
         "a forced new cluster has discarded committed entries",
-        "checks of the members' internal state are skipped, because they assume a single raft log; \
-         the run is checked like a run of real processes. With `option forced-loss`, writes that \
-         the WAL did not record as committed may be lost",
+        "most checks of the members' internal state end at the first such entry, because they \
+         assume a single raft log. With `option forced-loss`, writes that the WAL did not record \
+         as committed may be lost",
         "when the run ends";
     /// etcd exits when it cannot write or read its files.
     DiskError "disk-error",

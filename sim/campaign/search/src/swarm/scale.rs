@@ -119,6 +119,7 @@ pub static SHORT: Scale = Scale {
         ("compaction-sleep-interval", &["1ms", "50ms"]),
     ],
     parameters: &[
+        ("monitor.every", &["100ms..300ms", "100ms..500ms"]),
         ("clients", &["2", "4", "8"]),
         ("every", &["100ms..500ms", "200ms..1s", "500ms..2s", "1s..3s"]),
         ("for", &["20ms..200ms", "100ms..1s", "500ms..2s", "1s..3s"]),

@@ -68,6 +68,7 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
     };
     let content = Imported { is_private: matches!(origin, Origin::File(_)), ..imported.clone() };
     runner.cluster.generations.contents.insert(runner.history.next_op(), content);
+    runner.history.imports.push(runner.history.next_op());
     let now = runner.world.now();
     let (traffic, context) = runner.traffic();
     traffic.note(Call::Snapshot { into: backup.to_owned() }, now, body, context);

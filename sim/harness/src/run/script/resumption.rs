@@ -25,6 +25,9 @@ pub fn expect_resumption(
     prefix: Option<&str>,
     except: u64,
 ) -> Result<(), Stop> {
+    if prefix.is_some() && !matches!(activity, Activity::Registered | Activity::Watching) {
+        return Err(Stop::Impossible("only `registered` and `watching` take `prefix=`".to_owned()));
+    }
     // What an application does while the cluster recovers may be its last attempt.
     let since = healed(runner, hosts)?.after(runner.options.recovery());
     let history = &runner.history;
@@ -105,10 +108,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         Stop::Impossible("a fault is still active, or a member is down: `heal` first".to_owned())
     })?;
     // An application that exits and is restarted again and again has not recovered.
-    let stops = facts.processes.downtimes.iter().filter(|down| {
-        down.to != Time::NEVER
-            && history.own_exits().all(|it| (it.member, it.at) != (down.host, down.from))
-    });
+    let stops = history.imposed_restarts();
     let starts = hosts.iter().filter_map(|host| facts.processes.starts(*host).next());
     Ok(facts
         .faults

@@ -52,13 +52,13 @@ impl Generation {
             .ok_or("the recorded raft log mixes the entries of several clusters")
     }
 
-    /// `single_log`, if a snapshot with this index stems from it. An imported snapshot has index 1,
-    /// and the cluster that a wiped member founds later is not its source.
-    pub fn source_log(&self, index: u64) -> Result<&Internals, &'static str> {
+    /// `single_log`, if the snapshot of an operation stems from it. A cluster that a wiped member
+    /// has founded is not the source of an imported one.
+    pub fn source_log(&self, saved: OpId) -> Result<&Internals, &'static str> {
         let log = self.single_log()?;
         let is_founded =
             log.committed.first().is_some_and(|it| !matches!(it.command, Command::Imported(_)));
-        if self.own.imported > 0 && index == 1 && is_founded {
+        if self.own.imports.contains(&saved) && is_founded {
             Err("no cluster of the run has written it")
         } else {
             Ok(log)
@@ -221,7 +221,7 @@ fn inherit(
     let Some(own) = &generation.own_internals else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
-    let old = parent.source_log(index)?;
+    let old = parent.source_log(restored.saved)?;
     if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }

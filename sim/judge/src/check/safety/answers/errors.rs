@@ -31,10 +31,9 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         );
     } else if is_auth_error(text) || text.ends_with("user name not found") {
         return of_auth(known, operation, text);
-    } else if text == LEARNER
-        || text.contains("[-]non_learner")
-        || text.ends_with("in sync with leader")
-    {
+    } else if text == LEARNER || text.contains("[-]non_learner") {
+        require!(known.may_be_learner(operation), "the member was not added as a learner");
+    } else if text.ends_with("in sync with leader") {
         require!(known.may_have_learner(operation), "no learner was added");
     } else if text.contains("message larger than max") {
         let bounds = &known.health.bounds;

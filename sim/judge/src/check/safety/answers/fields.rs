@@ -38,8 +38,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         Body::Members { added, members } => member_list(known, operation, *added, members),
         &Body::Status { leader, raft_index, raft_applied_index, is_learner } => {
             require!(
-                !is_learner || known.may_have_learner(operation),
-                "it says that the member is a learner, but none was added"
+                !is_learner || known.may_be_learner(operation),
+                "it says that the member is a learner, but it was not added as one"
             );
             indexes(known, operation, raft_index, raft_applied_index)?;
             named_leader(known, operation, leader)

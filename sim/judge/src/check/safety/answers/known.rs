@@ -108,9 +108,13 @@ impl<'a> Known<'a> {
     pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
         let began = self.history.facts().processes.serving(operation);
         let known = self.health.internals.zip(began);
-        known
+        let mut all = known
             .map(|(internals, began)| roles(self.history, internals, (began, operation)))
-            .unwrap_or_default()
+            .unwrap_or_default();
+        // A process that has served a linearizable request is past its states from before that.
+        let current_at = self.floors.before(operation).current_at.at;
+        all.truncate(all.partition_point(|it| current_at <= it.at) + 1);
+        all
     }
 
     /// A revision that the cluster had certainly reached by a time.
@@ -189,6 +193,20 @@ impl<'a> Known<'a> {
 
     pub(super) fn may_have_learner(&self, operation: &Operation) -> bool {
         self.may_follow(operation, |it| matches!(it, Call::MemberAdd { is_learner: true, .. }))
+    }
+
+    /// Whether the member that got a request may be one that was added as a learner.
+    pub(super) fn may_be_learner(&self, operation: &Operation) -> bool {
+        let own = self.hosts.get(&operation.member);
+        let is_own = |add: &Operation| match add.reply().map(|it| &it.body).zip(own) {
+            Some((Body::Members { added: Some(id), .. }, own)) => own.iter().any(|it| it.1 == *id),
+            _ => true,
+        };
+        self.changes.iter().any(|it| {
+            matches!(it.call, Call::MemberAdd { is_learner: true, .. })
+                && !operation.precedes(it)
+                && is_own(it)
+        })
     }
 
     /// Whether a server on a host has had this cluster ID and member ID, as far as that is

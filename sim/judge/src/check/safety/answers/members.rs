@@ -1,6 +1,6 @@
 //! Checks what answers say about the members and their leader.
 
-use detsim_record::{Body, Call, MemberEntry, Operation};
+use detsim_record::{Body, Call, MemberEntry, Operation, RaftRole};
 
 use super::fields::are_distinct;
 use super::{Fit, Known, require};
@@ -64,9 +64,12 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
     let Operation { member, invoked, completed, .. } = *operation;
     let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
     let roles = known.roles(operation);
+    // A real follower's log does not show each time that it forgets its leader.
+    let is_exact = known.health.internals.is_some_and(|it| !it.is_inferred)
+        || roles.iter().all(|it| it.role == RaftRole::Leader);
     let fits = match roles.first() {
         Some(_) if roles.iter().any(|it| it.leader == leader) => true,
-        // A real server's log does not show each time that it forgets its leader.
+        Some(_) if is_exact => false,
         _ if leader == 0 => !is_healthy(),
         Some(_) => false,
         None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),

@@ -84,14 +84,7 @@ impl Subject<'_> {
             Situation::MemberRestart => {
                 facts.processes.downtimes.iter().any(|it| self.uses(it.host, it.from))
             }
-            Situation::OwnRestart => {
-                let is_own = |at| history.own_exits().any(|it| (it.member, it.at) == (host, at));
-                facts
-                    .processes
-                    .downtimes
-                    .iter()
-                    .any(|it| it.host == host && it.to != Time::NEVER && !is_own(it.from))
-            }
+            Situation::OwnRestart => history.imposed_restarts().any(|it| it.host == host),
             Situation::Restore => {
                 history.restored.iter().flat_map(|it| &it.entered).any(|it| self.runs(it.1))
             }

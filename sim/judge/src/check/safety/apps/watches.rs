@@ -115,15 +115,18 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
     }
 }
 
-/// Whether a process has ended during a read of a watch's keys, or before it could repeat that.
+/// Whether a process has tried to read a watch's keys when it resumed that, and still at its end.
 fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time) -> bool {
-    history.calls_of(app).any(|it| {
-        let Call::Range(range) = &it.call else { return false };
-        it.reply().is_none()
-            && watch.span().holds(&range.key)
-            && it.invoked <= exited
-            && exited.before(RETRY) <= it.completed
-    })
+    let has_tried = |at: Time| {
+        history.calls_of(app).any(|it| {
+            let Call::Range(range) = &it.call else { return false };
+            it.reply().is_none()
+                && watch.span().holds(&range.key)
+                && it.invoked <= at.after(RETRY).min(exited)
+                && at.before(RETRY) <= it.completed
+        })
+    };
+    has_tried(watch.created) && has_tried(exited)
 }
 
 /// Revisions that neither a broken watch nor its successor covers.

@@ -246,6 +246,7 @@ fn is_passing(target: &str, body: &str) -> bool {
         "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
             .into_iter()
             .all(|check| lists(check) != has(&format!("exclude={check}"))),
+        "/debug/vars" => body.starts_with('{') && body.contains(r#""raft.status""#),
         "/version" => body.starts_with(r#"{"etcdserver":"3."#),
         _ if has("verbose") => {
             body.lines().all(|line| line.ends_with("ok") || line.starts_with("warn"))

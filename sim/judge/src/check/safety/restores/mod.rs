@@ -222,7 +222,7 @@ fn held(
     let known = from.ok_or(no_log).and_then(|(parent, index)| {
         let is_known = |it: &&Generation| it.unknown.is_none() && it.whole_internals().is_some();
         let generation = generations.get(parent).filter(is_known).ok_or(no_log)?;
-        let log = generation.source_log(index)?;
+        let log = generation.source_log(op)?;
         let entries = log.committed.get(..(generation.shift + index) as usize).ok_or(no_log)?;
         Ok((generation.whole(), log, entries))
     });

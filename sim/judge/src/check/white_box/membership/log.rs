@@ -3,7 +3,8 @@
 //!
 //! An invalid change leaves the list as it is: one that names a removed or unknown member, reuses
 //! another member's URL, or exceeds the learner limit. The initial members of a restored cluster
-//! are known by id only, so their names and URLs are compared only once published or updated.
+//! may be known by id only. Their names are then compared once published, and their peer URLs must
+//! be among those that the restore was given.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,7 @@ struct Attributes {
 pub(super) struct Members {
     members: BTreeMap<u64, Attributes>,
     removed: BTreeSet<u64>,
+    founder_urls: Vec<String>,
 }
 
 /// The change that an entry made.
@@ -68,6 +70,8 @@ pub(super) struct Rules<'a> {
     pub configured: &'a BTreeSet<u64>,
     /// The answers to Status that show when entries were applied, if the log is inferred.
     pub statuses: Option<&'a [StatusSample]>,
+    /// The peer URLs that the cluster was restored with; none if they are not known.
+    pub founder_urls: &'a [String],
 }
 
 impl Log {
@@ -82,7 +86,8 @@ impl Log {
             members: Members::default(),
         };
         let mut log = Log { states: vec![first], entries: BTreeMap::new(), last: 0, is_inferred };
-        let mut members = Members::default();
+        let mut members =
+            Members { founder_urls: rules.founder_urls.to_vec(), ..Members::default() };
         for (entry, due) in entries.iter().zip(1..) {
             if entry.index != due {
                 return Err("its log is incomplete".to_owned());
@@ -123,6 +128,11 @@ impl Log {
     /// The log index of an operation's configuration change.
     pub fn entry(&self, op: OpId) -> Option<u64> {
         self.entries.get(&op).copied()
+    }
+
+    /// Each operation that has a configuration change, with its log index.
+    pub fn entries(&self) -> impl Iterator<Item = (OpId, u64)> {
+        self.entries.iter().map(|(op, index)| (*op, *index))
     }
 
     /// The states in effect at any time between `from` and `to`.
@@ -217,13 +227,11 @@ impl Members {
         !others.any(|(_, known)| is_taken(known)) && (is_known || rules.configured.contains(&index))
     }
 
-    /// Whether a member may have one of these peer URLs. A world with TLS replaces their schemes.
+    /// Whether a member may have one of these peer URLs.
     pub fn may_use(&self, urls: &[String]) -> bool {
-        let is_asked =
-            |own: &String| urls.iter().any(|it| it.rsplit('/').next() == own.rsplit('/').next());
-        self.members
-            .values()
-            .any(|it| it.peer_urls.as_ref().is_none_or(|own| own.iter().any(is_asked)))
+        self.members.values().any(|it| {
+            it.peer_urls.as_ref().is_none_or(|own| own.iter().any(|it| is_among(it, urls)))
+        })
     }
 
     fn publish(&mut self, member: u64, name: &str, client_urls: &[String]) -> Option<Change> {
@@ -250,10 +258,17 @@ impl Members {
 
     /// Whether a reply lists exactly these members, as far as they are known.
     pub fn are(&self, listed: &[MemberEntry]) -> bool {
+        let are_founders = |urls: &[String]| {
+            self.founder_urls.is_empty()
+                || self.founder_urls.iter().filter(|it| is_among(it, urls)).count() == urls.len()
+        };
         let same = |known: &Attributes, entry: &MemberEntry| {
             known.is_learner == entry.is_learner
                 && known.name.as_ref().is_none_or(|name| *name == entry.name)
-                && known.peer_urls.as_ref().is_none_or(|urls| *urls == entry.peer_urls)
+                && match &known.peer_urls {
+                    Some(urls) => *urls == entry.peer_urls,
+                    None => are_founders(&entry.peer_urls),
+                }
                 && known.client_urls.as_ref().is_none_or(|urls| *urls == entry.client_urls)
         };
         let is_known =
@@ -273,6 +288,11 @@ impl Members {
         };
         listed(self.members.iter().map(each))
     }
+}
+
+/// Compares URLs without their schemes, which a world with TLS replaces.
+fn is_among(url: &str, urls: &[String]) -> bool {
+    urls.iter().any(|it| it.rsplit('/').next() == url.rsplit('/').next())
 }
 
 /// Describes a reply's list in the format of `Members::words`.

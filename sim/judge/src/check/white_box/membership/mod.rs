@@ -115,7 +115,10 @@ fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
             .collect();
         let max_learners = history.settings.max_learners;
         let statuses = internals.is_inferred.then_some(&*internals.statuses);
-        match Log::replay(&entries, &Rules { max_learners, configured: &configured, statuses }) {
+        let restored = entries[0].generation.checked_sub(1).and_then(|it| history.restored.get(it));
+        let founder_urls = restored.map_or(&[][..], |it| &it.peer_urls);
+        let rules = Rules { max_learners, configured: &configured, statuses, founder_urls };
+        match Log::replay(&entries, &rules) {
             Ok(log) => drop(logs.insert(cluster, log)),
             Err(why) => {
                 report.not_checked(format!("the members of cluster {cluster:x}: {why}"));
@@ -226,6 +229,17 @@ fn local_states<'a>(
     let applied =
         applied.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
     let reached = told.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
+    // A follower forwards a promotion, and answers without having applied it.
+    let is_acknowledged = |it: &Operation| {
+        it.member == operation.member
+            && !matches!(it.call, Call::MemberPromote { .. })
+            && started <= it.invoked
+            && it.reply().is_some()
+            && it.precedes(operation)
+    };
+    let changes =
+        log.entries().filter(|(op, _)| is_acknowledged(&history.operations[op.0 as usize]));
+    let reached = changes.map(|(_, index)| index).fold(reached, u64::max);
     let states = log.between(Time::ZERO, operation.completed);
     &states[states.partition_point(|it| it.index <= reached) - 1..]
 }

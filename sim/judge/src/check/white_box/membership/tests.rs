@@ -98,7 +98,7 @@ fn lists_that_match_the_log_pass() {
         list(script, 60, 68, false, voters(&[1, 2, 3, 4]));
         list(script, 60, 68, false, voters(&[1, 2, 4]));
         list(script, 80, 90, false, voters(&[1, 2, 4]));
-        list(script, 80, 90, true, voters(&[1, 2, 3]));
+        list(script, 66, 68, true, voters(&[1, 2, 3, 4]));
     });
     assert_eq!(lists, Vec::<String>::new());
 }
@@ -117,6 +117,8 @@ fn a_local_list_shows_a_past_or_current_state() {
     assert_eq!(never, ["wrong-local-list"]);
     let future = broken(|script| list(script, 55, 62, true, voters(&[1, 2, 4])));
     assert_eq!(future, ["wrong-local-list"]);
+    let acknowledged = broken(|script| list(script, 80, 90, true, voters(&[1, 2, 3, 4])));
+    assert_eq!(acknowledged, ["wrong-local-list"]);
 }
 
 #[test]

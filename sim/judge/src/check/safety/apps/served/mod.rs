@@ -25,9 +25,9 @@ use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::support::describe;
+use crate::check::support::parts::end_calls;
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::DeletableKeys;
-use crate::check::support::undecoded::end_calls;
 
 /// A violated rule, and what is wrong with the call.
 type Wrong = (Rule, String);

@@ -1,7 +1,7 @@
 //! Finds the part of a run that can be checked although some calls of an application are missing
 //! from the history. It ends where such a call may have changed something.
 
-use detsim_record::{Call, Command, Committed, History, Internals, Time, words};
+use detsim_record::{Command, Committed, History, Internals, Time, words};
 
 /// The calls that were not decoded.
 pub(in crate::check) struct Undecoded {
@@ -29,27 +29,6 @@ impl Undecoded {
         }
         Some(Undecoded { effective, what })
     }
-
-    /// The run as if it had ended just before that effect.
-    pub fn before(
-        &self,
-        history: &History,
-        internals: Option<&Internals>,
-    ) -> (History, Option<Internals>) {
-        let (mut history, mut internals, end) =
-            (end_calls(history, self.effective), internals.cloned(), self.effective);
-        history.restored.retain(|it| it.entered.iter().any(|(_, at)| *at < end));
-        history.quiet_periods.retain(|it| it.until < end);
-        history.waits.retain(|it| it.until < end);
-        (history.healed, history.ended) = (None, end);
-        if let Some(internals) = &mut internals {
-            internals.committed.retain(|it| it.at < end);
-            internals.applied.retain(|it| it.at < end);
-            internals.samples.retain(|it| it.at < end);
-            internals.statuses.retain(|it| it.at < end);
-        }
-        (history, internals)
-    }
 }
 
 /// Whether a client that is not in the history may have proposed an entry.
@@ -60,17 +39,4 @@ fn may_be_foreign(entry: &Committed) -> bool {
             Command::ConfChange { .. } => entry.term > 1,
             command => matches!(command, Command::LeaseExpired { .. } | Command::Downgrade(_)),
         }
-}
-
-/// A history in which no call gets a response from a time on. Operations keep their numbers.
-pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
-    let mut history = history.clone();
-    for operation in history.operations.iter_mut().filter(|it| end <= it.completed) {
-        (operation.completed, operation.outcome) = (Time::NEVER, None);
-        if end < operation.invoked {
-            operation.call = Call::Status;
-        }
-    }
-    history.watched.retain(|it| it.at < end);
-    history
 }

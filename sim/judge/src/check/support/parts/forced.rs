@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use detsim_record::{History, Internals, Time};
+use detsim_record::{History, Internals, RaftEvent, Time};
 
 /// From when the first entry existed that may be lost, until the cluster was forced.
 pub fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
@@ -24,4 +24,20 @@ pub fn without_responses(history: &History, period: &RangeInclusive<Time>) -> Hi
     }
     rest.watched.retain(|it| !is_at_risk(history.operations[it.op.0 as usize].invoked, it.at));
     rest
+}
+
+/// What stays true of the members although their log was rewritten: terms, roles and leaders. It is
+/// as much as a real server shows whose WAL cannot be read.
+pub fn without_log(internals: &Internals) -> Internals {
+    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
+    let mut installs = internals.installs.clone();
+    installs.extend(loads.map(|it| (it.member, it.at)));
+    Internals {
+        raft: internals.raft.clone(),
+        ready: internals.ready.clone(),
+        identities: internals.identities.clone(),
+        installs,
+        is_inferred: true,
+        ..Internals::default()
+    }
 }

@@ -130,11 +130,6 @@ impl Log {
         self.entries.get(&op).copied()
     }
 
-    /// Each operation that has a configuration change, with its log index.
-    pub fn entries(&self) -> impl Iterator<Item = (OpId, u64)> {
-        self.entries.iter().map(|(op, index)| (*op, *index))
-    }
-
     /// The states in effect at any time between `from` and `to`.
     pub fn between(&self, from: Time, to: Time) -> &[Configuration] {
         let known =

@@ -57,6 +57,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         configurations(history, internals, &logs, &mut report);
         ignored(history, internals, &logs, &mut report);
     }
+    let acknowledged = Vec::from_iter(history.operations.iter().filter_map(applied_change));
     let mut judged = 0;
     for operation in &history.operations {
         if let (Some(text), Some(log), 1) = (error_of(operation), logs.values().next(), logs.len())
@@ -65,13 +66,13 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 (history, internals),
                 operation,
                 text,
-                || local_states(history, internals, log, operation),
+                || local_states(history, internals, log, &acknowledged, operation),
                 &mut report,
             );
         }
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
-        let local = || local_states(history, internals, log, operation);
+        let local = || local_states(history, internals, log, &acknowledged, operation);
         if let Body::Status { is_learner, .. } = reply.body {
             role(operation, (reply.header.member_id, is_learner), local(), &mut report);
         }
@@ -212,12 +213,23 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
     }
 }
 
+/// The addition or removal that a response shows its member to have applied. A promotion shows
+/// nothing, because a follower only forwards it.
+fn applied_change(operation: &Operation) -> Option<(&Operation, Change)> {
+    match (&operation.call, &operation.reply()?.body) {
+        (_, &Body::Members { added: Some(id), .. }) => Some((operation, Change::Add(id))),
+        (&Call::MemberRemove { id }, _) => Some((operation, Change::Remove(id))),
+        _ => None,
+    }
+}
+
 /// The states that a member can have had during an operation: none before an index that its process
-/// had told of.
+/// had told of, or before a change that it had acknowledged.
 fn local_states<'a>(
     history: &History,
     internals: &Internals,
     log: &'a Log,
+    acknowledged: &[(&Operation, Change)],
     operation: &Operation,
 ) -> &'a [Configuration] {
     let started = history.process_of(operation).map_or(Time::ZERO, |it| it.started);
@@ -229,17 +241,12 @@ fn local_states<'a>(
     let applied =
         applied.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
     let reached = told.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
-    // A follower forwards a promotion, and answers without having applied it.
-    let is_acknowledged = |it: &Operation| {
-        it.member == operation.member
-            && !matches!(it.call, Call::MemberPromote { .. })
-            && started <= it.invoked
-            && it.reply().is_some()
-            && it.precedes(operation)
-    };
-    let changes =
-        log.entries().filter(|(op, _)| is_acknowledged(&history.operations[op.0 as usize]));
-    let reached = changes.map(|(_, index)| index).fold(reached, u64::max);
+    let own = acknowledged.iter().filter(|(it, _)| {
+        it.member == operation.member && started <= it.invoked && it.precedes(operation)
+    });
+    let made =
+        own.filter_map(|(_, change)| log.changes().find(|it| it.change.as_ref() == Some(change)));
+    let reached = made.map(|it| it.index).fold(reached, u64::max);
     let states = log.between(Time::ZERO, operation.completed);
     &states[states.partition_point(|it| it.index <= reached) - 1..]
 }

@@ -485,3 +485,25 @@ fn a_member_that_serves_again_knows_its_leader() {
         *leader = 0;
     });
 }
+
+#[test]
+fn a_narrow_usual_link_is_no_hang() {
+    passing("put k x size=512KB\nlink n1 | clients bandwidth=20KB usual\nget k timeout=120s");
+}
+
+#[test]
+fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
+    let (one, two) = ("n1=${n1.peer}", "n2=${n2.peer},n2=http://10.0.0.2:2390");
+    let run = simulate(
+        &format!(
+            "cluster n1 n2\nstart all\nput k v\nsave s\nkill all\n\
+             restore n1 wipe from=s token=b initial-cluster={one},{two}\n\
+             restore n2 wipe from=s token=b initial-cluster={two},{one} \
+             initial-advertise-peer-urls=${{n2.peer}},http://10.0.0.2:2390\n\
+             start all\nput a 1 via=n1\nmember-list via=n2\ncheck all\n"
+        ),
+        1,
+    );
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    assert_eq!(Vec::from_iter(run.history.restored.iter().map(|it| it.founders)), [2]);
+}

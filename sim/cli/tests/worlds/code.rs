@@ -164,7 +164,7 @@ fn a_patch_is_blamed_only_for_what_its_base_does_not_show() {
     let own = format!("{sweep} it --accept 18089,19179");
     workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known defect 18089"]);
     workdir.check(&format!("{own} --base etcd=3.5"), 1, &["with none of 20 on the base"]);
-    let built_in = format!("{sweep} --budget 15s");
+    let built_in = format!("{sweep} --budget 45s");
     workdir.check(
         &format!("{built_in} --base etcd=3.5"),
         1,

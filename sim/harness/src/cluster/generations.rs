@@ -1,7 +1,7 @@
 //! Tracks which cluster each member belongs to. A run begins with one cluster, generation 0, and
 //! each restore from a snapshot creates another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::fault::FaultTarget;
 use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored, Time};
@@ -37,9 +37,15 @@ pub(super) struct Origin {
     saved: OpId,
     bumped: i64,
     token: Option<String>,
-    initial_cluster: String,
+    initial_cluster: BTreeSet<(String, String)>,
     /// The cluster's ID, which stands for the token and the members if a sidecar has restored it.
     cluster: Option<u64>,
+}
+
+/// The names and URLs in a value of `--initial-cluster`. etcd ignores their order.
+fn entries(listed: &str) -> BTreeSet<(String, String)> {
+    let pairs = listed.split(',').filter_map(|it| it.split_once('='));
+    pairs.map(|(name, url)| (name.to_owned(), url.trim().to_owned())).collect()
 }
 
 impl Origin {
@@ -49,7 +55,7 @@ impl Origin {
             saved,
             bumped,
             token: None,
-            initial_cluster: String::new(),
+            initial_cluster: BTreeSet::new(),
             cluster: Some(cluster),
         }
     }
@@ -102,9 +108,9 @@ impl Control<'_> {
     /// Moves a member to the cluster that this restore creates.
     pub fn enter_restored(&mut self, index: MemberIndex, saved: OpId, arguments: &Restore) {
         assert!(!self.cluster[index].is_app(), "only members are restored");
-        let initial_cluster = arguments.flag("initial-cluster").unwrap_or_default().to_owned();
-        let name = |entry: &str| entry.split_once('=').unwrap_or_default().0.to_owned();
-        let founders: Vec<String> = initial_cluster.split(',').map(name).collect();
+        let initial_cluster = entries(arguments.flag("initial-cluster").unwrap_or_default());
+        let mut founders = Vec::from_iter(initial_cluster.iter().map(|(name, _)| name.clone()));
+        founders.dedup();
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
         let token = arguments.flag("initial-cluster-token").map(str::to_owned);
         let origin = Origin { saved, bumped, token, initial_cluster, cluster: None };
@@ -114,14 +120,13 @@ impl Control<'_> {
 
     /// Moves a member to the restored cluster with this origin and these first members.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
-        let (Origin { saved, bumped, .. }, founders) = (origin.clone(), names.len() as u64);
+        let (Origin { saved, bumped, .. }, founders) = (origin.clone(), names.len().max(1) as u64);
         let is_new_there =
             |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
         let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
         let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
         let at = known.unwrap_or_else(|| {
-            let urls = origin.initial_cluster.split(',').filter_map(|it| it.split_once('='));
-            let peer_urls = urls.map(|(_, url)| url.trim().to_owned()).collect();
+            let peer_urls = origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect();
             self.cluster.generations.origins.push(origin);
             let (entered, content) =
                 (Vec::new(), self.cluster.generations.contents.get(&saved).cloned());
@@ -189,7 +194,7 @@ impl Control<'_> {
                 let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
                 let predicate = |it: &Origin| match it.cluster {
                     Some(_) => it.cluster == first,
-                    None => it.initial_cluster == listed && it.token.as_deref() == token,
+                    None => it.initial_cluster == entries(listed) && it.token.as_deref() == token,
                 };
                 let restored = self.cluster.generations.origins.iter().rposition(predicate);
                 restored.map_or(self.first_generation(), |at| at + 1)
@@ -212,14 +217,13 @@ impl Control<'_> {
 
     /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.
     fn joined_generation(&self, member: MemberIndex, listed: &str) -> usize {
-        let urls = listed.split(',').filter_map(|it| Some(it.split_once('=')?.1));
-        let mut urls: Vec<&str> = urls.collect();
+        let mut urls = Vec::from_iter(entries(listed).into_iter().map(|(_, url)| url));
         urls.sort_unstable();
-        let host = |url: &&str| {
+        let host = |url: &String| {
             self.cluster
                 .members
                 .indices()
-                .find(|it| self.cluster.urls(self.world, *it, None).contains(&url.to_string()))
+                .find(|it| self.cluster.urls(self.world, *it, None).contains(url))
         };
         let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
         let answers =

@@ -110,7 +110,10 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
 
 /// How long a link of so many bytes per second takes to carry all that clients have put.
 pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
-    let bytes = Bounds::of(history, None).database_bytes;
+    time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
+}
+
+fn time_for(bytes: u64, bytes_per_s: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_s.max(1))
 }
 
@@ -129,6 +132,8 @@ pub(super) struct Bounds {
     written_bytes: u64,
     /// The size of all large values, including those of restored snapshots, in bytes.
     bulk_bytes: u64,
+    /// How long the slowest `usual` link or disk takes to carry all values, or the database.
+    carrying: Duration,
     /// Whether a server takes CPU profiles for its clients.
     is_profiled: bool,
     /// How many rows all compactions together visit, at most.
@@ -171,9 +176,12 @@ impl Bounds {
         }
         let minima = history.processes.iter().map(|it| it.settings.lease_ttl_min_s as u64);
         let measured = internals.iter().flat_map(|internals| &internals.measured);
+        let database_bytes = measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes);
+        let carrying = history.hardware.bandwidth.map(|it| time_for(database_bytes.max(bytes), it));
         Bounds {
             settings: history.settings.clone(),
-            database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
+            database_bytes,
+            carrying: carrying.unwrap_or_default(),
             written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
             is_profiled: history.processes.iter().any(|it| {
@@ -212,7 +220,7 @@ impl Bounds {
     /// How long a member with a working leader may take to answer. `None` for calls that stay open
     /// by design.
     pub fn response(&self, call: &Call) -> Option<Duration> {
-        Some(self.round() + self.work(call)?)
+        Some(self.round() + self.work(call)? + self.carrying)
     }
 
     /// How long a healthy member may leave a watch without a response that it owes. The commit

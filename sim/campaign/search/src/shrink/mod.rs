@@ -34,12 +34,16 @@ pub const SAMPLE: u64 = 8;
 const TOGETHER: usize = 16;
 /// Maximum number of seeds tried per candidate.
 const SEEDS_MAX: u64 = 12;
+/// The seeds of a candidate that lacks a whole part.
+const PART_SEEDS: u64 = 4;
 /// The budget of client operations over all seeds of one candidate: about a second of CPU time.
 const OPERATIONS: u64 = 5_000;
 /// Maximum number of requests that may be written into a script in place of its workloads.
 const REQUESTS_MAX: usize = 400;
 /// Up to this many lines, explicit requests are preferred to a workload even if they are longer.
 const SHORT: usize = 11;
+/// From this many lines on, a script loses whole parts before single lines.
+const LONG: usize = 25;
 
 /// A run to try.
 #[derive(Clone, Debug)]
@@ -135,6 +139,7 @@ pub fn shrink(
     let (seed, (tried, rejected)) = (record.seed, Default::default());
     let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried, rejected };
     shrinker.drop_the_rest();
+    shrinker.leave_out_parts();
     shrinker.reduce();
     shrinker.write_out();
     shrinker.leave_out_flags();
@@ -154,6 +159,8 @@ enum Effort {
     /// One more, unless most seeds fail: the candidate has as many lines as before, or smaller
     /// groups follow if it is rejected.
     Some,
+    /// `PART_SEEDS`, even if runs are long: the candidate makes all later ones cheaper.
+    Part,
     /// Enough to expect two failures if the candidate fails as often as the script.
     Full,
 }
@@ -179,6 +186,20 @@ impl Shrinker<'_> {
     fn drop_the_rest(&mut self) {
         self.attempt(self.lines.without_ends(), Effort::Least, u64::MAX);
         self.end_sooner(Effort::Least);
+    }
+
+    /// Removes whole parts. Each gives another run, but what fails without them fails for fewer
+    /// reasons, and costs less to try.
+    fn leave_out_parts(&mut self) {
+        if self.lines.len() < LONG {
+            return;
+        }
+        let mut kept = 0;
+        while let Some(found) =
+            self.attempt(self.lines.without_parts().into_iter().skip(kept), Effort::Part, u64::MAX)
+        {
+            kept += found;
+        }
     }
 
     /// Repeats all passes until none makes progress or time runs out.
@@ -262,11 +283,13 @@ impl Shrinker<'_> {
     fn seeds(&self, effort: Effort) -> Vec<u64> {
         let wanted = match effort {
             Effort::Least => 1,
+            Effort::Part => PART_SEEDS,
             Effort::Some => 1 + u64::from(self.often < SAMPLE * 3 / 4),
             Effort::Full => (2 * SAMPLE / (self.often + 1)).min(SEEDS_MAX),
         };
         let others = (1..).filter(|seed| *seed != self.seed);
-        let count = wanted.min(self.affordable()).max(1) as usize;
+        let most = if effort == Effort::Part { wanted } else { self.affordable() };
+        let count = wanted.min(most).max(1) as usize;
         std::iter::once(self.seed).chain(others).take(count).collect()
     }
 
@@ -348,8 +371,7 @@ impl Shrinker<'_> {
 
     /// A flag that stays looks like a part of the cause, so at the end each gets all seeds.
     fn leave_out_flags(&mut self) {
-        let clusters = self.lines.beginning("cluster");
-        for flag in self.lines.words().into_iter().rev().filter(|it| clusters.contains(&it.0)) {
+        for flag in self.lines.flags().into_iter().rev() {
             self.attempt(
                 [self.lines.without_words(&[flag])],
                 Effort::Full,

@@ -118,3 +118,17 @@ fn lists_keep_only_the_items_and_stalls_only_the_places_that_matter() {
     assert!(text.contains("go-variables=a.c=2\ncluster n1\n"), "{text}");
     assert!(text.contains("stall n1 places=wal/wal.go:13 longest"), "{text}");
 }
+
+#[test]
+fn a_generated_scenario_can_lose_each_of_its_parts_at_once() {
+    let text = "cluster n1 pre-vote=false\nstart n1\nexpect n1 ready\nstop n1\nstart n1\nconverge\n\
+                workload register\nat 1s hash\nat 2s defragment\nat 3s hash\nrun 5s\ncheck all\n";
+    let script = parse("it", text, VOCABULARY).expect("it is legal");
+    let candidates = Lines::of(&script, VOCABULARY, &BTreeSet::new()).without_parts();
+    let parts = ["stop", "workload", "hash", "defragment", "pre-vote"];
+    for gone in parts {
+        let lacks_only_it =
+            |it: &Lines| parts.iter().all(|part| it.text().contains(part) == (*part != gone));
+        assert!(candidates.iter().any(lacks_only_it), "{gone}");
+    }
+}

@@ -3,16 +3,16 @@
 //! Two binaries schedule their threads differently, so one seed gives two different runs. A failure
 //! is therefore put down to the patch only if the base has it with none of several seeds.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use detsim::capability::Capability;
 use detsim::language::Script;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value};
 use detsim::run::Options;
-use detsim_campaign::job::{Job, run_in};
+use detsim_campaign::job::{Job, run_in, run_within};
 use detsim_campaign::library::{Library, Loaded, read};
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Usage, interrupt};
@@ -49,8 +49,8 @@ pub struct Base {
     choice: Choice,
     /// The built-in scenarios that the world can run.
     scenarios: Vec<Loaded>,
-    /// The CPU time that they have used on the patched build, in nanoseconds.
-    spent_ns: AtomicU64,
+    /// How many of them have run, but say nothing about the patch.
+    discarded: AtomicUsize,
 }
 
 impl Base {
@@ -59,6 +59,10 @@ impl Base {
         let choice = patched
             .with_server(server)
             .map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
+        let [own, other] = [&choice, patched].map(|it| it.servers().first()?.sha256().ok());
+        if own == other {
+            eprintln!("--base and --server are the same binary, so no patch is tested");
+        }
         let mut scenarios = Vec::new();
         for group in GROUPS {
             scenarios.extend(Library::built_in(group)?);
@@ -82,26 +86,33 @@ impl Base {
         Ok(Base {
             scenarios: scenarios.iter().map(accepting).collect(),
             choice,
-            spent_ns: AtomicU64::new(0),
+            discarded: AtomicUsize::new(0),
         })
     }
 
-    /// The runs of the built-in scenarios, until they have used this much CPU time.
-    pub fn jobs(&self, seed: u64, cpu_time: Duration) -> impl Iterator<Item = Job<'_>> + Send {
-        let has_time = move |_: &_| Duration::from_nanos(self.spent_ns.load(Relaxed)) < cpu_time;
+    /// The runs of the built-in scenarios, until this much time has passed.
+    pub fn jobs(&self, seed: u64, time: Duration) -> impl Iterator<Item = Job<'_>> + Send {
+        let began = Instant::now();
+        let has_time = move |_: &_| began.elapsed() < time;
         self.scenarios.iter().take_while(has_time).map(move |scenario| Job { scenario, seed })
     }
 
-    /// Whether a run of a built-in scenario says anything about the patch: it has passed, or it has
-    /// failed and the base passes.
+    /// Whether a run of a built-in scenario says anything about the patch: it has passed, or the
+    /// base does.
     pub fn counts(&self, scenario: &Loaded, run: &RunRecord) -> bool {
-        self.spent_ns.fetch_add(run.cpu_ns, Relaxed);
-        match run.verdict {
+        let counts = match run.verdict {
             Verdict::Passed | Verdict::Accepted => true,
-            Verdict::Skipped | Verdict::Undecided => false,
+            Verdict::Skipped => false,
+            // The patch may make etcd spin, but a scenario may also just be dear.
+            Verdict::Undecided => (1..=BUILT_IN_SEEDS).all(|nth| {
+                let job = Job { scenario, seed: run.seed.wrapping_add(nth) };
+                run_within(&job, &self.choice, None, CPU_TIME_MAX / 4).verdict.is_green()
+            }),
             _ => others(&self.choice, scenario, run.seed, BUILT_IN_SEEDS)
                 .all(|it| it.verdict.is_green()),
-        }
+        };
+        self.discarded.fetch_add(usize::from(!counts), Relaxed);
+        counts
     }
 
     /// Says how many of the built-in scenarios are not among a sweep's results.
@@ -109,9 +120,14 @@ impl Base {
         let lacking =
             self.scenarios.iter().filter(|it| runs.iter().all(|run| run.scenario != it.name));
         let (count, all) = (lacking.count(), self.scenarios.len());
-        (count > 0).then(|| format!(
-"{count} of {all} built-in scenarios, because the base does not pass them, or there \
-                 was no time for them"))
+        let discarded = self.discarded.load(Relaxed);
+        let unreached = count.saturating_sub(discarded);
+        (count > 0).then(|| {
+            format!(
+                "{count} of {all} built-in scenarios: the base does not pass {discarded} in the \
+                 time allowed, and the budget did not reach {unreached}"
+            )
+        })
     }
 
     /// If only the patched build shows a known defect that a run has accepted: a sentence that says

@@ -241,15 +241,16 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
     let goal = Goal { runs, time: command.budget(), least: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
-    let tasks =
+    let mut tasks =
         in_turns(given.flatten().filter(left), std::iter::from_fn(|| lock(&explorer).next()));
     let base = suite.base.as_ref().filter(|_| suite.generates && shard.is_first());
-    let share = command
-        .budget()
-        .map_or(Duration::MAX, |it| it * campaign.workers.threads as u32 / BUILT_IN_ONE_IN);
+    let share = command.budget().map_or(Duration::MAX, |it| it / BUILT_IN_ONE_IN);
     let built_in =
         base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
-    let tasks = fixed.into_iter().filter(left).map(Task::Given).chain(built_in).chain(tasks);
+    // The first seed precedes the built-in scenarios, so that it runs whatever they take.
+    let first = Vec::from_iter(tasks.by_ref().take(base.map_or(0, |_| per_seed as usize)));
+    let fixed = fixed.into_iter().filter(left).map(Task::Given);
+    let tasks = fixed.chain(first).chain(built_in).chain(tasks);
     let profile = command.suite.apps.save(&recorder.folder);
     let work = |task| {
         let (swept, record) =

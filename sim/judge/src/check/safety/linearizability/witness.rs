@@ -282,6 +282,7 @@ impl<'a> Pass<'a> {
         } else if let Command::Client(call) = &entry.command
             && call.is_mutation()
             && !matches!(call, Call::Compact { .. })
+            && !is_registration(self.history, call)
         {
             let explanation =
                 format!("no client sent log entry {} ({})", entry.index, describe::call(call));
@@ -558,4 +559,11 @@ fn returned(operation: &Operation) -> Moment {
         Completion::Unknown | Completion::Failed => Moment::NEVER,
         Completion::Answered(_) | Completion::Refused(_) => operation.completion(),
     }
+}
+
+/// Whether a member of another cluster has made this write, to register with v3 discovery.
+fn is_registration(history: &History, call: &Call) -> bool {
+    let Call::Put(put) = call else { return false };
+    let mut tokens = history.processes.iter().filter_map(|it| it.flag("discovery-token"));
+    tokens.any(|it| put.key.0.starts_with(format!("/_etcd/registry/{it}/members/").as_bytes()))
 }

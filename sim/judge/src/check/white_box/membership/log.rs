@@ -255,7 +255,8 @@ impl Members {
     pub fn are(&self, listed: &[MemberEntry]) -> bool {
         let are_founders = |urls: &[String]| {
             self.founder_urls.is_empty()
-                || self.founder_urls.iter().filter(|it| is_among(it, urls)).count() == urls.len()
+                || urls.iter().all(|it| is_among(it, &self.founder_urls))
+                    && BTreeSet::from_iter(urls).len() == urls.len()
         };
         let same = |known: &Attributes, entry: &MemberEntry| {
             known.is_learner == entry.is_learner

@@ -1,6 +1,8 @@
 //! A script as lines of words. Any part can be removed or reduced without interpreting it; the
 //! parser decides whether the result is still valid.
 
+mod parts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -241,14 +243,6 @@ impl Lines {
             }
         }
         lines.without_words(&empty)
-    }
-
-    /// The lines that begin or end stalls.
-    pub fn stalls(&self) -> BTreeSet<usize> {
-        let is_stall = |line: &[String]| {
-            line.get(if line[0] == "at" { 2 } else { 0 }).is_some_and(|it| it == "stall")
-        };
-        self.free().into_iter().filter(|at| is_stall(&self.lines[*at])).collect()
     }
 
     /// A copy whose workloads do not compact. A compaction that stays is named as a cause.

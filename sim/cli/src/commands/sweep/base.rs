@@ -3,6 +3,8 @@
 //! Two binaries schedule their threads differently, so one seed gives two different runs. A failure
 //! is therefore put down to the patch only if the base has it with none of several seeds.
 
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

@@ -254,6 +254,16 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |it| it.stream_requests_progress(),
     },
     Defect {
+        name: "checkpointed-renewal",
+        what: "a keep-alive that races with a checkpoint of its lease promises the whole TTL, but \
+               renews only what the checkpoint saved",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: Rules(&[Rule::ExpiredEarly]),
+        evidence: |it| it.checkpoint_shortened_the_renewal(),
+    },
+    Defect {
         name: "compact-zero",
         what: "after a compaction at revision 0, the corruption check can raise a false alarm",
         releases: &[unfixed(5), unfixed(6), unfixed(7)],

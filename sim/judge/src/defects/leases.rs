@@ -65,6 +65,23 @@ impl<'a> Case<'a> {
             && faults.any(|fault| fault.fault.members.iter().any(|it| is_by(*it, fault)))
     }
 
+    /// Whether a checkpoint of a lease was logged during the cited keep-alive, and the lease then
+    /// lasted for as long as that checkpoint says.
+    pub fn checkpoint_shortened_the_renewal(&self) -> bool {
+        let Some(renewal) = self.cited().next() else { return false };
+        let Some(&Body::LeaseKeepAlive { id, ttl_s }) = renewal.reply().map(|it| &it.body) else {
+            return false;
+        };
+        let later = self.run.internals.committed.iter().filter(|it| renewal.invoked <= it.at);
+        let expiry = later.clone().find(|it| it.command == Command::LeaseExpired { id });
+        let Some(expiry) = expiry.filter(|it| it.at <= self.finding.at) else { return false };
+        later.filter(|it| it.at <= renewal.completed).any(|entry| {
+            let Command::LeaseCheckpoints(all) = &entry.command else { return false };
+            let mut own = all.iter().filter(|it| it.0 == id && (1..ttl_s).contains(&it.1));
+            own.any(|it| entry.at.after(Duration::from_secs(it.1.unsigned_abs())) <= expiry.at)
+        })
+    }
+
     /// Whether a fault can make a member of its release revoke leases after it was deposed.
     fn can_mislead(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let Some(release) =

@@ -68,9 +68,9 @@ fn every_kind_is_drawn() {
         kinds.map(str::to_owned).collect()
     };
     for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
-        for entry in
-            entries.iter().filter(|it| simulated().can(it) && !SET_APART.contains(&it.name))
-        {
+        // These seeds have no application.
+        let entries = entries.iter().filter(|it| !it.needs.contains(&Capability::Apps));
+        for entry in entries.filter(|it| simulated().can(it) && !SET_APART.contains(&it.name)) {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
             assert!(with.count() > 10, "{of}{}", entry.name);

@@ -101,6 +101,29 @@ fn a_leader_revokes_when_it_wakes_up_and_since_its_guard_not_after_a_hang() {
 }
 
 #[test]
+fn only_its_own_concurrent_checkpoint_shortens_a_renewal() {
+    let script = |id, saved, expired: u64| {
+        let mut script = with_lease(9);
+        script.log(1, OpId(0));
+        script.entry(saved, Command::LeaseCheckpoints(vec![(id, 4)]), None);
+        script.entry(expired, Command::LeaseExpired { id: 7 }, None);
+        for (at, ttl_s) in [(5 * S + 10, 9), (expired + 1, 0)] {
+            let body = Body::LeaseKeepAlive { id: 7, ttl_s };
+            script.ok(at, at + 10, Call::LeaseKeepAlive { id: 7 }, 1, body);
+        }
+        script
+    };
+    let (before, during) = (5 * S + 5, 5 * S + 15);
+    let scripts = [
+        script(7, during, 10 * S),
+        script(8, during, 10 * S),
+        script(7, before, 10 * S),
+        script(7, during, 8 * S),
+    ];
+    only_first("checkpointed-renewal", ("3.7.5", "leases"), scripts);
+}
+
+#[test]
 fn only_a_leader_that_has_just_begun_may_deny_a_lease() {
     let script = |restarted, asked, has_served: bool| {
         let mut script = with_lease(600);

@@ -209,6 +209,8 @@ pub struct Row {
     pub lost: Option<Lost>,
     /// Its worst run, if it has one.
     pub run: Option<Replay>,
+    /// It has failed for a mistake in the files that its run does not show.
+    pub is_found_by_reading: bool,
 }
 
 /// The writes that a step has lost.

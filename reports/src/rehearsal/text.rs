@@ -59,7 +59,13 @@ impl Report {
         }) {
             lines.push(row.line(after));
             let run = row.run.iter().filter(|_| row.outcome == Outcome::Failed);
-            lines.extend(run.map(|run| format!("    {}", run.command)));
+            lines.extend(run.map(|run| {
+                if row.is_found_by_reading {
+                    "    This was found by reading the files. The run does not show it.".to_owned()
+                } else {
+                    format!("    {}", run.command)
+                }
+            }));
             let is_down = row.outcome == Outcome::Passed
                 && row.outage.is_some_and(|outage| !outage.has_ended);
             lines.extend(row.seen.last().filter(|_| is_down).map(|why| format!("    {why}")));

@@ -7,6 +7,7 @@
 //!
 //! This crate only reads files. It executes no command, resolves no name, and opens no private key.
 
+mod access;
 mod adapt;
 mod advice;
 mod certificates;

@@ -9,6 +9,7 @@ use detsim_harness::configuration::{self, Flags, keys_of, value_of};
 use detsim_language::flags;
 use serde_json::{Map, Value};
 
+use crate::access::Access;
 use crate::container::{Container, Volatile};
 use crate::files::Text;
 use crate::stand_ins::{Certificate, Trusted};
@@ -45,6 +46,7 @@ pub struct Member {
     pub(crate) file: Option<(Text, Map<String, Value>)>,
     pub(crate) release: Option<String>,
     pub(crate) container: Option<Container>,
+    pub(crate) access: Access,
     /// The paths that its unit removes before each start.
     pub(crate) removed: Vec<String>,
     pub(crate) hostname: Option<String>,

@@ -2,6 +2,7 @@
 //! sandbox has no containers, uses stand-in certificates, and replaces some settings.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 
 use detsim_language::flags::is_flag;
 
@@ -18,9 +19,15 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
     let mut all = [deployment.problems.clone(), deployment.certificate_problems()].concat();
     for (index, member) in members.iter().enumerate() {
         all.extend(
-            [refused(member), unlisted(member, members), deaf(member), hasty(member)]
-                .into_iter()
-                .flatten(),
+            [
+                refused(member),
+                unlisted(member, members),
+                deaf(member),
+                hasty(member),
+                unwritable(member),
+            ]
+            .into_iter()
+            .flatten(),
         );
         all.extend(
             [shadowed(member), malformed(member), named_listeners(member), contained(member)]
@@ -269,6 +276,23 @@ fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
         what,
         Remedy::new("Set advertise-client-urls to where other hosts reach the member.", edit),
     ))
+}
+
+/// The problem of a member that cannot write its data or its WAL.
+fn unwritable(member: &Member) -> Option<Problem> {
+    let paths = ["data-dir", "wal-dir"].into_iter().filter_map(|flag| member.get(flag));
+    paths.filter(|path| !path.is_empty()).find_map(|path| {
+        let full = Path::new("/").join(&member.access.working_dir).join(&path);
+        let (setting, place) = member.access.denial(&full)?;
+        let how = match member.container {
+            Some(_) => "Mount a writable volume there.",
+            None => "Name it in StateDirectory or ReadWritePaths, or move it.",
+        };
+        Some(place.reject(
+            format!("etcd exits, because {setting} keeps it from writing to {}.", full.display()),
+            Remedy::new("Let etcd write to its data directory.", []).then(how),
+        ))
+    })
 }
 
 /// What the member's container keeps from it.

@@ -39,7 +39,9 @@ pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     }
     // A server is of use without its tools.
     let (built, _) = script(release, "--tools", Stdio::inherit())?;
-    built.or_else(|| on_path(release)).ok_or_else(|| failed("it could not be built or downloaded"))
+    built.or_else(|| on_path(release)).ok_or_else(|| {
+        failed("it could not be built or downloaded. Offline, pass --server etcd=PATH")
+    })
 }
 
 /// Runs the script. Returns the server that it prints, and its exit code.

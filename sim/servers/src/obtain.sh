@@ -88,6 +88,11 @@ is_version() {
     grep -qiE "version: ${2//./\\.}(\.|\$)" <<<"$said"
 }
 
+# is_pinned BINARY_PATH PATCH: whether it was built with the pinned settings, here or elsewhere.
+is_pinned() {
+    grep -qs "^$toolchain " "$1.origin" || [ "$(sha256 "$1")" = "$(recorded "${1##*/}" "$2")" ]
+}
+
 # found BINARY MINOR: the path of an existing binary.
 found() {
     local dir path
@@ -97,7 +102,7 @@ found() {
         # A patch may be in the folder of its minor version.
         if [ ! -x "$path" ] && is_version "$dir/${2%.*}/$1" "$2"; then path=$dir/${2%.*}/$1; fi
         [ -x "$path" ] || continue
-        if [[ $dir == "$cache" && $2 != 3.4* ]] && ! grep -qs "^$toolchain " "$path.origin"; then
+        if [[ $dir == "$cache" && $2 != 3.4* ]] && ! is_pinned "$path" "$(patch_of "$2")"; then
             say "$path was not built with the pinned settings, passing it over"
             continue
         fi
@@ -224,7 +229,7 @@ obtain() {
             *) build "$1" "$2" ;;
         esac
         path=$(found "$1" "$2") || {
-            say "NO $1 $2: whatever needs it cannot run"
+            say "NO $1 $2 is in the cache or in \$DETCD_PEERS_DIR/$2"
             missing=1
             return 0
         }

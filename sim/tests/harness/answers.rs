@@ -487,8 +487,15 @@ fn a_member_that_serves_again_knows_its_leader() {
 }
 
 #[test]
-fn a_narrow_usual_link_is_no_hang() {
-    passing("put k x size=512KB\nlink n1 | clients bandwidth=20KB usual\nget k timeout=120s");
+fn a_narrow_usual_link_excuses_a_hang_only_while_it_is_busy() {
+    let lines = "put k x size=512KB\nlink n1 | clients bandwidth=20KB usual\nget k timeout=120s";
+    let run = passing(&format!("{lines}\nwait 120s\nput a b\nwait 60s"));
+    // The backlog is long gone when the small write is sent.
+    let [late, _] = judged(&run, |history| {
+        let put = last(history);
+        put.completed = put.completed.after(Duration::from_secs(20));
+    });
+    assert!(late.findings.iter().any(|it| it.is_named("hangs")), "{:?}", late.findings);
 }
 
 #[test]
@@ -506,4 +513,17 @@ fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
     );
     assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
     assert_eq!(Vec::from_iter(run.history.restored.iter().map(|it| it.founders)), [2]);
+}
+
+#[test]
+fn a_forced_member_may_lead_a_term_that_it_has_missed() {
+    // The votes pass, but the new leader commits nothing that the forced member could discard.
+    let lines = "cluster n1 n2 n3\nstart all\nmove-leader n1\nput a 1\nwait 1s\n\
+                 cut n2 | n3 class=appends\n\
+                 kill n1\nwait 3s\nkill n2 n3\n\
+                 start n1 force-new-cluster=true\nget a timeout=20s\ncheck all\n";
+    let run = simulate(lines, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    let led = run.history.facts().leaderships(&run.internals.raft);
+    assert!(!led.is_sorted_by(|a, b| a.term < b.term) && run.internals.discarded.is_none());
 }

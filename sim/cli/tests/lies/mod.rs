@@ -32,7 +32,8 @@ fn measure(options: &WorldOptions, seeds: u64) {
     // Each lie costs a whole judgement, so the short records get most of them.
     runs.sort_by_key(|it| it.history.operations.len() + it.history.watched.len());
     let mut score = Score::default();
-    for run in runs.iter().filter(|it| it.verdict.is_green() && it.expected.is_empty()) {
+    for run in runs.iter().filter(|it| it.expected.is_empty()) {
+        assert!(run.verdict.is_green(), "seed {} fails without any lie: {}", run.seed, run.reason);
         score.add(run, |it| registry().judge(it).verdict);
     }
     for (kind, (caught, all)) in &score.kinds {

@@ -7,9 +7,10 @@ use serde_json::{Map, Value};
 use super::images::{is_etcd, items, plain, release, with_program};
 use super::variables::{self, Syntax, expand, lookup};
 use super::{Reader, not_found};
+use crate::access::Access;
 use crate::container::{Container, Network, Volume};
 use crate::files::Text;
-use crate::{Launcher, LauncherKind, Member, Setting, Source, Unreadable};
+use crate::{Launcher, LauncherKind, Member, Place, Remedy, Setting, Source, Unreadable};
 
 /// The two ports of an item of `ports`, if they differ.
 fn published(port: &Value) -> Option<(String, String)> {
@@ -69,6 +70,21 @@ fn of_service(service: &Value) -> Container {
     }
 }
 
+fn access(place: &Place, service: &Value, container: &Container) -> Access {
+    let root = (service["read_only"] == true).then(|| ("a read-only root", place.clone()));
+    Access::of(container, root, |folder| {
+        let is_read_only =
+            |it: &Value| match it.as_str().map(|it| Vec::from_iter(it.split([':', ',']))) {
+                Some(parts) => parts.get(1) == Some(&folder) && parts[2..].contains(&"ro"),
+                None => it["target"] == folder && plain(&it["read_only"]) == "true",
+            };
+        items(&service["volumes"])
+            .iter()
+            .any(is_read_only)
+            .then(|| ("a read-only mount", place.clone()))
+    })
+}
+
 impl Reader<'_> {
     pub(super) fn compose(
         &mut self,
@@ -126,11 +142,19 @@ impl Reader<'_> {
         let networks = || service["networks"].as_object().into_iter().flat_map(Map::values);
         let names = [&service["hostname"], &service["container_name"]].into_iter().flat_map(items);
         let names = names.chain(networks().flat_map(|it| items(&it["aliases"]))).map(plain);
+        if service["network_mode"] == "none" {
+            let remedy = Remedy::new("Attach all members to one network.", []);
+            self.found
+                .problems
+                .push(text.at(line).reject("This container has no network.", remedy));
+        }
+        let container = of_service(service);
         Ok(Some(Member {
             place: text.at(line),
+            access: access(&text.at(line), service, &container),
             launcher: launcher(text, line, service),
             release: release(service),
-            container: Some(of_service(service)),
+            container: Some(container),
             hostname: service["hostname"].as_str().map(str::to_owned),
             addresses: networks()
                 .filter_map(|it| it["ipv4_address"].as_str()?.parse().ok())

@@ -10,14 +10,13 @@ use crate::files::Text;
 use crate::{Member, Setting, Unreadable};
 
 /// The long options that take no value.
-const SWITCHES: [&str; 10] = [
+const SWITCHES: [&str; 9] = [
     "detach",
     "init",
     "interactive",
     "no-healthcheck",
     "oom-kill-disable",
     "privileged",
-    "read-only",
     "replace",
     "rm",
     "tty",
@@ -36,6 +35,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {
         let (name, value) = match option.trim_start_matches('-') {
+            "read-only" => {
+                service["read_only"] = true.into();
+                continue;
+            }
             name if SWITCHES.contains(&name) || name.chars().all(|it| "ditP".contains(it)) => {
                 continue;
             }
@@ -46,7 +49,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "env-file" => "env_file",
             "v" | "volume" | "mount" => "volumes",
             "p" | "publish" => "ports",
-            "net" | "network" if value == "host" => "network_mode",
+            "net" | "network" if ["host", "none"].contains(&value) => "network_mode",
             "net" | "network" => "networks",
             "network-alias" => "container_name",
             "h" => "hostname",
@@ -66,9 +69,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
 }
 
 fn mount(fields: &str) -> Value {
-    let fields = fields.split(',').filter_map(|field| field.split_once('='));
+    let fields = fields.split(',').map(|field| field.split_once('=').unwrap_or((field, "true")));
     let renamed = fields.map(|(key, value)| match key {
         "src" => ("source", value),
+        "ro" | "readonly" => ("read_only", value),
         "dst" | "destination" => ("target", value),
         _ => (key, value),
     });

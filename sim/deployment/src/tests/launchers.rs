@@ -84,3 +84,36 @@ fn no_secret_reaches_a_scenario() {
         assert!(printed.contains("cluster a\n") && !printed.contains("s3cr3t"), "{printed}");
     }
 }
+
+#[test]
+fn a_launcher_must_let_etcd_write_and_be_reached() {
+    let etcd = "etcd --name a --data-dir /var/lib/db";
+    let unit = |lines| format!("[Service]\nExecStart=/bin/{etcd}\n{lines}\n");
+    let docker = |options| format!("docker run {options} etcd {etcd}");
+    let pod = |more| {
+        format!(
+            "kind: Pod\nmetadata: {{name: a}}\nspec:\n  volumes: [{{name: d, emptyDir: {{}}}}]\n  \
+             containers:\n  - image: etcd\n    command: [etcd, --data-dir=/db]\n    \
+             securityContext: {{readOnlyRootFilesystem: true}}\n    \
+             volumeMounts: [{{name: d, {more}}}]\n"
+        )
+    };
+    for (bad, sound) in [
+        (unit("ProtectSystem=strict"), unit("ProtectSystem=full")),
+        (unit("DynamicUser=yes\nStateDirectory=d"), unit("DynamicUser=yes\nStateDirectory=db")),
+        (unit("ReadOnlyPaths=/var"), unit("ReadOnlyPaths=/var\nReadWritePaths=/a -/var/lib/")),
+        (unit("PrivateNetwork=yes"), unit("PrivateNetwork=yes\nPrivateNetwork=no")),
+        (unit("RestrictAddressFamilies=AF_UNIX"), unit("RestrictAddressFamilies=~AF_UNIX")),
+        (docker("-v d:/var/lib:z,ro"), docker("-v c:/var:ro -v d:/var/lib")),
+        (docker("--mount src=d,dst=/var,readonly"), docker("--mount src=d,dst=/var,ro=false")),
+        (docker("--read-only"), docker("--read-only -v d:/var/lib/db")),
+        (docker("--network none"), docker("--network host")),
+        (pod("mountPath: /data"), pod("mountPath: /db")),
+        (pod("mountPath: /db, readOnly: true"), pod("mountPath: /db, readOnly: false")),
+    ] {
+        assert_has(&read(&bad), &["fatal=true"]);
+        let printed = read(&sound);
+        assert!(printed.contains("\ncluster ") && !printed.contains("fatal=true"), "{printed}");
+    }
+    assert_has(&read(&unit("TasksMax=1\nType=notify")), &["not simulated: TasksMax."]);
+}

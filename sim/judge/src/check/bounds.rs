@@ -133,7 +133,7 @@ pub(super) struct Bounds {
     /// The size of all large values, including those of restored snapshots, in bytes.
     bulk_bytes: u64,
     /// How long the slowest `usual` link or disk takes to carry all values, or the database.
-    carrying: Duration,
+    pub carrying: Duration,
     /// Whether a server takes CPU profiles for its clients.
     is_profiled: bool,
     /// How many rows all compactions together visit, at most.
@@ -220,7 +220,7 @@ impl Bounds {
     /// How long a member with a working leader may take to answer. `None` for calls that stay open
     /// by design.
     pub fn response(&self, call: &Call) -> Option<Duration> {
-        Some(self.round() + self.work(call)? + self.carrying)
+        Some(self.round() + self.work(call)?)
     }
 
     /// How long a healthy member may leave a watch without a response that it owes. The commit

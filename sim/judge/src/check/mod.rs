@@ -83,8 +83,8 @@ pub(crate) fn unabridged(
     forced.unwrap_or_else(|| of_decoded_calls(history, internals, selection))
 }
 
-/// Checks a run in which `--force-new-cluster` may have discarded committed entries: with its log
-/// until they existed, and as a whole without. `None` for any other run.
+/// Checks a run in which `--force-new-cluster` may have discarded committed entries or a term: with
+/// its log until then, and as a whole without. `None` for any other run.
 fn of_forced_cluster(
     history: &History,
     internals: &Internals,
@@ -92,7 +92,8 @@ fn of_forced_cluster(
 ) -> Option<Vec<CheckReport>> {
     let exemption = Exemption::ForcedNewCluster;
     let at_risk = forced::period_at_risk(history, internals);
-    let since = at_risk.as_ref().map(|it| *it.start()).or(internals.discarded)?;
+    let since = at_risk.as_ref().map(|it| *it.start()).or(internals.discarded);
+    let since = since.into_iter().chain(forced::reused_term(history, internals)).min()?;
     if selection.withheld().contains(&exemption) {
         return None;
     }

@@ -8,6 +8,7 @@ use detsim_record::{ExitCause, Release, Rule};
 use super::Symptoms::{self, Rules};
 use super::Workaround::{Avoid, OnlyRoot, Restart, SyncRename};
 use super::evidence::SNAPSHOT_ASSERTION;
+use super::leases::Race;
 use super::{Affected, Defect};
 use crate::check::Checker;
 
@@ -260,8 +261,18 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::ExpiredEarly]),
-        evidence: |it| it.checkpoint_shortened_the_renewal(),
+        symptoms: Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]),
+        evidence: |it| it.lost_race() == Some(Race::Checkpoint),
+    },
+    Defect {
+        name: "overtaken-renewal",
+        what: "a keep-alive promises the whole TTL although its lease has expired meanwhile, and \
+               is being revoked",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]),
+        evidence: |it| it.lost_race() == Some(Race::Expiry),
     },
     Defect {
         name: "compact-zero",

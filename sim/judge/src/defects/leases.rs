@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, Command, FaultKind, LastingFault, MemberIndex, Operation, Outcome, Release, Time,
+    Body, Call, Command, Committed, FaultKind, LastingFault, MemberIndex, Operation, Outcome,
+    Release, Rule, Time,
 };
 
 use super::evidence::{Case, IN_PROGRESS};
@@ -21,17 +22,40 @@ fn guards_revocations(release: Release) -> bool {
     release >= Release { minor: 5, patch: 13 } || release.minor == 4 && release.patch >= 31
 }
 
+/// What can happen to a lease while etcd's `lessor.Renew` does not hold its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Race {
+    /// A checkpoint is applied, and its remaining TTL replaces the whole one.
+    Checkpoint,
+    /// The lease expires, and its revocation is proposed.
+    Expiry,
+}
+
+/// The lease that an operation has granted or renewed, with its TTL in seconds.
+fn promise(operation: &Operation) -> Option<(i64, i64)> {
+    match operation.reply()?.body {
+        Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
+            Some((id, ttl_s))
+        }
+        _ => None,
+    }
+}
+
+/// The remaining TTL that an entry saves for a lease, in seconds. A keep-alive clears it with 0.
+fn saved_ttl(entry: &Committed, id: i64) -> Option<i64> {
+    let Command::LeaseCheckpoints(all) = &entry.command else { return None };
+    all.iter().find(|it| it.0 == id).map(|it| it.1)
+}
+
+fn seconds(ttl_s: i64) -> Duration {
+    Duration::from_secs(ttl_s.unsigned_abs())
+}
+
 impl<'a> Case<'a> {
     /// Whether a leader was held up until it was replaced and the lease had expired on its own
     /// clock, and the lease ended when that leader woke up.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
-        let lease = |operation: &Operation| match operation.reply()?.body {
-            Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
-                Some((id, ttl_s))
-            }
-            _ => None,
-        };
-        let Some((last, (id, ttl_s))) = self.cited().next().and_then(|it| Some((it, lease(it)?)))
+        let Some((last, (id, ttl_s))) = self.cited().next().and_then(|it| Some((it, promise(it)?)))
         else {
             return false;
         };
@@ -45,7 +69,7 @@ impl<'a> Case<'a> {
             None => return false,
         };
         let renewals =
-            Vec::from_iter(self.earlier().filter(|it| lease(it).is_some_and(|it| it.0 == id)));
+            Vec::from_iter(self.earlier().filter(|it| promise(it).is_some_and(|it| it.0 == id)));
         let is_by = |member: MemberIndex, fault: &LastingFault| {
             let led =
                 self.leaderships().iter().find(|it| it.member == member && fault.from < it.until);
@@ -54,7 +78,7 @@ impl<'a> Case<'a> {
                 .max(led.map(|it| it.until).filter(|it| *it != Time::NEVER).unwrap_or_default());
             let known =
                 renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&renewals[0]);
-            let expired = known.invoked.after(Duration::from_secs(ttl_s.unsigned_abs()));
+            let expired = known.invoked.after(seconds(ttl_s));
             self.can_mislead(member, fault)
                 && self.was_replaced(member, fault)
                 && expired <= latest.min(woke.after(IN_PROGRESS))
@@ -65,21 +89,71 @@ impl<'a> Case<'a> {
             && faults.any(|fault| fault.fault.members.iter().any(|it| is_by(*it, fault)))
     }
 
-    /// Whether a checkpoint of a lease was logged during the cited keep-alive, and the lease then
-    /// lasted for as long as that checkpoint says.
-    pub fn checkpoint_shortened_the_renewal(&self) -> bool {
-        let Some(renewal) = self.cited().next() else { return false };
-        let Some(&Body::LeaseKeepAlive { id, ttl_s }) = renewal.reply().map(|it| &it.body) else {
-            return false;
+    /// The race of a keep-alive that explains why its lease has ended early, or is said to.
+    pub fn lost_race(&self) -> Option<Race> {
+        let cited = self.cited().next()?;
+        let (id, end) = self.shown_end(cited)?;
+        let timeout = request_timeout(&self.run.history.settings);
+        let (mut earliest, mut is_shortened) = (Time::NEVER, false);
+        for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
+            let ttl_s = promise(renewal).filter(|it| it.0 == id).map(|it| it.1);
+            let may_renew = renewal.call == Call::LeaseKeepAlive { id }
+                && (ttl_s.is_some() || renewal.reply().is_none());
+            if ttl_s.is_none() && !may_renew {
+                continue;
+            }
+            let &Operation { invoked, completed, .. } = renewal;
+            let suffers = |kind| {
+                self.facts()
+                    .faults
+                    .of_kind(kind)
+                    .any(|it| it.from <= completed && invoked <= it.felt_until)
+            };
+            // Then a checkpoint from before the keep-alive may be applied only during it.
+            let lags = suffers(FaultKind::Stall) || suffers(FaultKind::Disk);
+            let since = if lags { invoked.before(timeout) } else { invoked };
+            let log = self
+                .run
+                .internals
+                .committed
+                .iter()
+                .filter(|it| (since..=completed).contains(&it.at));
+            let saved = Vec::from_iter(log.filter_map(|it| Some((it.at, saved_ttl(it, id)?))));
+            let has_waited =
+                suffers(FaultKind::Stall) || saved.iter().any(|it| invoked <= it.0 && it.1 == 0);
+            if has_waited
+                && may_renew
+                && earliest <= completed
+                && (earliest.max(invoked)..=completed.after(timeout)).contains(&end)
+            {
+                return Some(Race::Expiry);
+            }
+            let Some(ttl_s) = ttl_s else { continue };
+            let uncleared = saved.iter().rev().take_while(|it| it.1 > 0);
+            let promised = invoked.after(seconds(ttl_s));
+            earliest = uncleared
+                .map(|it| it.0.max(invoked).after(seconds(it.1)))
+                .fold(promised, Time::min);
+            is_shortened = earliest < promised;
+        }
+        (is_shortened && earliest <= end).then_some(Race::Checkpoint)
+    }
+
+    /// The lease of the finding, and by when it ends according to the answer or entry at fault.
+    fn shown_end(&self, cited: &Operation) -> Option<(i64, Time)> {
+        if let Body::LeaseTimeToLive { id, ttl_s: ttl_s @ 0.., .. } = cited.reply()?.body {
+            // The remaining TTL is rounded down.
+            return Some((id, cited.completed.after(seconds(ttl_s + 1))));
+        }
+        let (id, _) = promise(cited)?;
+        let mut log =
+            self.run.internals.committed.iter().rev().filter(|it| it.at <= self.finding.at);
+        let end = if self.finding.is_named(Rule::ExpiredEarly.name()) {
+            log.find(|it| it.command == Command::LeaseExpired { id })?.at
+        } else {
+            log.find_map(|it| Some(it.at.after(seconds(saved_ttl(it, id)?))))?
         };
-        let later = self.run.internals.committed.iter().filter(|it| renewal.invoked <= it.at);
-        let expiry = later.clone().find(|it| it.command == Command::LeaseExpired { id });
-        let Some(expiry) = expiry.filter(|it| it.at <= self.finding.at) else { return false };
-        later.filter(|it| it.at <= renewal.completed).any(|entry| {
-            let Command::LeaseCheckpoints(all) = &entry.command else { return false };
-            let mut own = all.iter().filter(|it| it.0 == id && (1..ttl_s).contains(&it.1));
-            own.any(|it| entry.at.after(Duration::from_secs(it.1.unsigned_abs())) <= expiry.at)
-        })
+        Some((id, end))
     }
 
     /// Whether a fault can make a member of its release revoke leases after it was deposed.
@@ -137,8 +211,8 @@ impl<'a> Case<'a> {
         renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
     }
 
-    /// Whether a member has counted no more keep-alives as unavailable than have gone unanswered,
-    /// and a cited one was cancelled.
+    /// Whether a member has counted no more keep-alives as unavailable than it has got, and a cited
+    /// one was cancelled. A client also cancels the stream of one that was answered.
     pub fn renewal_was_cancelled(&self) -> bool {
         let fits = |page: &Operation| {
             let Some(Body::Metrics(metrics)) = page.reply().map(|it| &it.body) else {
@@ -147,8 +221,7 @@ impl<'a> Case<'a> {
             let own = self.earlier().filter(|it| {
                 it.member == page.member && matches!(it.call, Call::LeaseKeepAlive { .. })
             });
-            metrics.sum(UNAVAILABLE_RENEWALS)
-                <= Some(own.filter(|it| it.reply().is_none()).count() as i64)
+            metrics.sum(UNAVAILABLE_RENEWALS) <= Some(own.count() as i64)
         };
         self.renewals().any(is_client_timeout) && self.cited().any(fits)
     }

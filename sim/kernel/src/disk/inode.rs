@@ -54,6 +54,8 @@ pub(super) struct Inode {
     /// Syncs that may be in flight: their end times, and how many journal entries they cover.
     syncs: Vec<(u64, usize)>,
     latent: Vec<Latent>,
+    /// The offset of the last write, unless a crash or an error may have undone it.
+    pub(super) last_write: Option<u64>,
     /// The handle that holds the lock.
     pub(super) locked_by: Option<u64>,
     /// Open handles.
@@ -149,6 +151,7 @@ impl Inode {
         end: u64,
     ) {
         self.prune(now);
+        self.last_write = Some(offset);
         let touched = sectors(offset, data.len());
         if !self.latent.is_empty() {
             self.latent.retain(|latent| !touched.contains(&latent.sector));
@@ -232,6 +235,7 @@ impl Inode {
     }
 
     fn undo_change(&mut self, at: usize) {
+        self.last_write = None;
         let change = &mut self.journal[at];
         match &mut change.kind {
             ChangeKind::Write { offset, len, undo } => {

@@ -350,6 +350,12 @@ impl Disk {
         Some((file.len(), file.used()))
     }
 
+    /// The offset of a file's last write, unless a crash or an error may have undone it.
+    pub fn last_write(&self, path: &str) -> Option<u64> {
+        let state = lock(&self.state);
+        state.file(state.find_file(path).ok()?).last_write
+    }
+
     /// Reads from a file, and returns how many bytes there were. Not a disk operation.
     pub fn peek(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
         let state = lock(&self.state);

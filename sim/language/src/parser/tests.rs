@@ -289,6 +289,10 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
         "test:2:6: expected a member (n1, n2, n3) or all, leader, follower, followers, minority, \
          majority, any, rest, found `laeder`; did you mean `leader`?",
     );
+    refused(
+        "expect n1 calling prefix=\"/a\"",
+        "test:2:8: only `registered` and `watching` take `prefix=`",
+    );
     refused("hael", "test:2:1: expected a statement, found `hael`; did you mean `heal`?");
     refused(
         "cut n1",

@@ -157,3 +157,13 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     let (expected, suggestion) = (vec![WANTED.to_owned()], nearest(word, known));
     Err(Failure::At(column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
 }
+
+pub fn check_prefix(_: &mut Parser, expect: &Expect) -> Valid {
+    match expect {
+        Expect::Resumes { activity: Activity::Registered | Activity::Watching, .. } => Ok(()),
+        Expect::Resumes { prefix: Some(_), .. } => {
+            Err("only `registered` and `watching` take `prefix=`".to_owned())
+        }
+        _ => Ok(()),
+    }
+}

@@ -5,7 +5,7 @@ use detsim_kernel::seed::RandomSource;
 
 use super::actions::{ACTION, END};
 use super::answers::{OF_STATUS, OF_TOOL};
-use super::expectations::{EXPECT, FINDING};
+use super::expectations::{EXPECT, FINDING, check_prefix};
 use super::flags::{FLAGS, needs_of};
 use super::hosts::{
     CERTIFICATE, CONTENT, HOST, NEW_AUTHORITY, PROBE, SUPERVISOR, TRUST, has_paths,
@@ -174,7 +174,7 @@ syntax! {
         ["copy" {path: PATH} {name: Set("snapshot", SAVED)} "to" {to: TARGETS}],
         needs [Sidecars];
 
-    Statement::Expect(expect) = ["expect" {expect: EXPECT}];
+    Statement::Expect(expect) = ["expect" {expect: Then(EXPECT, check_prefix)}];
     Statement::Do(action) = [{action: ACTION}],
         needs (ACTION.needs)(action), members (ACTION.members)(action);
     Statement::Operation(operation) = [{operation: OPERATION}],

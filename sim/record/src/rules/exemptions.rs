@@ -207,7 +207,7 @@ exemptions! {
     /// A client's write that is lost in this way is still a finding, unless the scenario has
     /// `option forced-loss`.
     ForcedNewCluster "forced-new-cluster",
-        "a forced new cluster has discarded committed entries",
+        "a forced new cluster has discarded committed entries, or reuses a term",
         "most checks of the members' internal state end at the first such entry, because they \
          assume a single raft log. With `option forced-loss`, writes that the WAL did not record \
          as committed may be lost",

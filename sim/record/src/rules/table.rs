@@ -182,7 +182,8 @@ rules! {
     => "Acknowledged writes are at risk: {who} voted twice in one term"
 
     /// Members name different leaders for one term.
-    ElectionSafety "raft" / "election-safety", Safety, Raft("figure 3");
+    ElectionSafety "raft" / "election-safety", Safety, Raft("figure 3"),
+        unless [ForcedNewCluster];
     => "Acknowledged writes are at risk: one term had two leaders"
 
     /// A leader commits an entry of an earlier term by counting replicas.
@@ -920,7 +921,7 @@ rules! {
     /// that copy, hash or compact the database get extra time for its size.
     Hangs "responsiveness" / "hangs", Liveness, Detsim,
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange,
-            ClientTimeout];
+            ClientTimeout, Overload];
     => "A request hung though its member had a working leader: {last} on {who}"
 
     /// A request fails, or a watch breaks off, although its member is healthy or the recovery
@@ -931,7 +932,7 @@ rules! {
 
     /// A request to a surviving member gets no answer, although the cluster has recovered.
     Unanswered "recovery" / "unanswered", Liveness, Raft("section 2"),
-        unless [DeadConnection, MembershipChange];
+        unless [DeadConnection, MembershipChange, Overload];
     => "Clients were not served though no fault was active: {last} on {who} did not succeed"
 
     /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is

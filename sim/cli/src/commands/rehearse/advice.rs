@@ -266,11 +266,9 @@ impl Subject<'_> {
     fn lost_data(&self, step: Step) -> Option<Concern> {
         let (member, why) =
             self.understood().iter().find_map(|it| Some((it, step.loss_of(it)?)))?;
-        let why = format!(
-            "{}: The data of {} {why}.",
-            member.place_of(member.volatile_flag),
-            member.name()
-        );
+        let alike = self.understood().iter().filter(|it| step.loss_of(it) == Some(why));
+        let names = Vec::from_iter(alike.map(|it| it.name())).join(", ");
+        let why = format!("{}: The data of {names} {why}.", member.place_of(member.volatile_flag));
         let remedy = Remedy::new("Keep the data on a disk that lasts.", [Edit::KeepData]);
         let is_fatal = self.understood().iter().filter(|it| step.loss_of(it).is_some()).count() * 2
             > self.size();

@@ -226,7 +226,8 @@ impl<'a> Round<'a> {
             None if interrupt::is_requested() => judged.say(Outcome::Undecided, INTERRUPTED),
             None => judged.say(Outcome::Skipped, "The first start did not succeed."),
         }
-        let is_unexplained = judged.row.outcome == Outcome::Failed && judged.concerns.is_empty();
+        let is_shown_by_run = judged.row.outcome == Outcome::Failed;
+        let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
             for concern in self.subject.concerns(step) {
                 let mut problems = self.subject.deployment.problems.iter();
@@ -238,6 +239,7 @@ impl<'a> Round<'a> {
                 );
             }
         }
+        judged.row.is_found_by_reading = judged.row.outcome == Outcome::Failed && !is_shown_by_run;
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses {
                 judged.add(Outcome::Undecided, Concern::warning(what, Remedy::new(settled_by, [])));

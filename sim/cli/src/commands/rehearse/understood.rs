@@ -17,7 +17,9 @@ pub fn cluster(deployment: &Deployment, conditions: &Conditions) -> Cluster {
         Vec::from_iter(deployment.guesses.iter().map(|guess| format!("Not known: {}", guess.what)));
     notes.extend(conditions.assumed());
     notes.push(
-        "Not simulated: limits of memory and CPU, owners of files, and firewalls.".to_owned(),
+        "Not simulated: limits of memory and CPU, owners of files, firewalls, and whether etcd is \
+         started at boot."
+            .to_owned(),
     );
     Cluster {
         summary: format!(

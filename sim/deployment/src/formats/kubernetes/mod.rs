@@ -90,6 +90,7 @@ impl Reader<'_> {
             place,
             release: release(pod.container),
             container: Some(pod.describe()),
+            access: pod.access(),
             ..read
         };
         if member.file_path().is_some_and(|path| self.mounted.contains_key(&path)) {

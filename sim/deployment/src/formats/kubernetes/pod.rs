@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 
 use super::objects::{Object, named};
+use crate::access::Access;
 use crate::container::{Container, Network, Volume, bytes};
 use crate::files::Text;
 use crate::formats::images::{items, plain};
@@ -190,6 +191,18 @@ impl Pod<'_> {
             }
         }
         files
+    }
+
+    pub fn access(&self) -> Access {
+        let key = "readOnlyRootFilesystem";
+        let root =
+            (self.container["securityContext"][key] == true).then(|| (key, self.owner.at(key)));
+        Access::of(&self.describe(), root, |folder| {
+            let (mount, volume) = self.mounts().find(|(mount, _)| mount["mountPath"] == folder)?;
+            let is_read_only =
+                [mount, &volume["persistentVolumeClaim"]].iter().any(|it| it["readOnly"] == true);
+            is_read_only.then(|| ("a read-only mount", self.owner.at("volumeMounts")))
+        })
     }
 
     pub fn describe(&self) -> Container {

@@ -25,9 +25,6 @@ pub fn expect_resumption(
     prefix: Option<&str>,
     except: u64,
 ) -> Result<(), Stop> {
-    if prefix.is_some() && !matches!(activity, Activity::Registered | Activity::Watching) {
-        return Err(Stop::Impossible("only `registered` and `watching` take `prefix=`".to_owned()));
-    }
     // What an application does while the cluster recovers may be its last attempt.
     let since = healed(runner, hosts)?.after(runner.options.recovery());
     let history = &runner.history;

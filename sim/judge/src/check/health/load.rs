@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Body, Exemption, History, KeyValue, Operation, Time, Waiver};
+use detsim_record::{Body, Call, Exemption, History, KeyValue, Operation, Time, Waiver};
 
 use super::{Health, Scope, Window};
 use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS};
@@ -18,7 +18,7 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
     let hardware = health.history.hardware;
     let slow = match hardware.fits(health.bounds.election()) {
-        Ok(()) => hardware.bandwidth.map(|it| backlogs(health, it)).unwrap_or_default(),
+        Ok(()) => backlogs(health),
         Err(_) => vec![(Time::ZERO, Time::NEVER)],
     };
     all.extend(
@@ -29,9 +29,10 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     all
 }
 
-/// The times in which a queue of this bandwidth would be busy with the run's values for so long
+/// The times in which the narrowest `usual` queue would be busy with the run's values for so long
 /// that it delays heartbeats. A written value is counted once for each member.
-fn backlogs(health: &Health<'_>, bytes_per_s: u64) -> Vec<(Time, Time)> {
+fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
+    let Some(bytes_per_s) = health.history.hardware.bandwidth else { return Vec::new() };
     let History { operations, watched, members, .. } = health.history;
     let takes = |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
     let size = |kv: &KeyValue| kv.key.0.len() + kv.value.0.len();
@@ -61,6 +62,26 @@ fn backlogs(health: &Health<'_>, bytes_per_s: u64) -> Vec<(Time, Time)> {
 }
 
 impl Health<'_> {
+    /// `Overload`, if a request was `late` by no more than a narrow `usual` link or disk explains.
+    pub(in crate::check) fn slow_transfer(
+        &self,
+        operation: &Operation,
+        late: Duration,
+    ) -> Option<Waiver> {
+        if late.is_zero() || late > self.bounds.carrying {
+            return None;
+        }
+        // A backlog counts only the answers that have arrived.
+        let may_be_arriving = operation.reply().is_none()
+            && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
+        let all = self.backlogs.get_or_init(|| backlogs(self));
+        let backlog = all
+            .iter()
+            .find(|it| it.0 <= operation.completed && operation.invoked <= it.1)
+            .map(|it| it.0);
+        self.grant(Exemption::Overload, backlog.or(may_be_arriving.then_some(operation.invoked))?)
+    }
+
     /// `Overload`, if a member had as many calls open as its `--max-concurrent-streams` allows, so
     /// that it may have refused this one. Our clients count that as a refused connection.
     pub(in crate::check) fn stream_limit(&self, operation: &Operation) -> Option<Waiver> {

@@ -47,6 +47,8 @@ pub struct Health<'a> {
     excuses: OnceCell<Vec<excuses::Excuses>>,
     /// When members had more calls than their flags allow, which is as rarely needed.
     full_streams: OnceCell<Vec<Window>>,
+    /// When a narrow `usual` link or disk was busy.
+    backlogs: OnceCell<Vec<(Time, Time)>>,
 }
 
 impl<'a> Health<'a> {
@@ -82,6 +84,7 @@ impl<'a> Health<'a> {
             spans: Vec::new(),
             excuses: OnceCell::new(),
             full_streams: OnceCell::new(),
+            backlogs: OnceCell::new(),
             configurations: internals
                 .map(|it| service::configurations(history, it))
                 .unwrap_or_default(),

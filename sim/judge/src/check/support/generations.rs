@@ -46,8 +46,7 @@ impl Generation {
     /// `whole_internals`, unless its members have founded several clusters, whose logs are mixed.
     pub fn single_log(&self) -> Result<&Internals, &'static str> {
         let log = self.whole_internals().ok_or("no raft log of its source cluster was recorded")?;
-        let is_single = log.committed.is_sorted_by(|a, b| a.cluster == b.cluster);
-        is_single
+        super::parts::is_of_one_cluster(log)
             .then_some(log)
             .ok_or("the recorded raft log mixes the entries of several clusters")
     }

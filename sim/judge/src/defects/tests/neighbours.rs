@@ -124,6 +124,36 @@ fn only_its_own_concurrent_checkpoint_shortens_a_renewal() {
 }
 
 #[test]
+fn a_shortened_renewal_leaves_what_its_checkpoint_saved() {
+    let script = |ttl_s| {
+        let mut script = with_lease(9);
+        script.log(1, OpId(0));
+        script.entry(5 * S + 15, Command::LeaseCheckpoints(vec![(7, 4)]), None);
+        let renewed = Body::LeaseKeepAlive { id: 7, ttl_s: 9 };
+        script.ok(5 * S + 10, 5 * S + 20, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
+        let left = Body::LeaseTimeToLive { id: 7, ttl_s, granted_ttl_s: 9, keys: Vec::new() };
+        script.ok(6 * S, 6 * S + 1, Call::LeaseTimeToLive { id: 7, keys: false }, 1, left);
+        script
+    };
+    only_first("checkpointed-renewal", ("3.7.5", "leases"), [script(3), script(1)]);
+}
+
+#[test]
+fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
+    let script = |id, answered| {
+        let mut script = with_lease(9);
+        script.log(1, OpId(0));
+        script.entry(8 * S + 5, Command::LeaseCheckpoints(vec![(id, 0)]), None);
+        script.entry(11 * S, Command::LeaseExpired { id: 7 }, None);
+        let renewed = Body::LeaseKeepAlive { id: 7, ttl_s: 9 };
+        script.ok(8 * S, answered, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
+        script
+    };
+    let scripts = [script(7, 10 * S), script(8, 10 * S), script(7, 8 * S + 10)];
+    only_first("overtaken-renewal", ("3.7.5", "leases"), scripts);
+}
+
+#[test]
 fn only_a_leader_that_has_just_begun_may_deny_a_lease() {
     let script = |restarted, asked, has_served: bool| {
         let mut script = with_lease(600);
@@ -172,14 +202,22 @@ fn one_error_of_a_renewal_may_have_a_wrong_code() {
 fn a_cancelled_renewal_is_miscounted_once() {
     let script = |unavailable| {
         let mut script = Script::new();
+        script.ok(
+            S,
+            S + 1,
+            Call::LeaseKeepAlive { id: 7 },
+            1,
+            Body::LeaseKeepAlive { id: 7, ttl_s: 9 },
+        );
         let renewal = script.invoke(2 * S, Call::LeaseKeepAlive { id: 7 });
         script.unknown(renewal, 3 * S);
+        let started = "grpc_server_started_total{grpc_method=LeaseKeepAlive,grpc_type=bidi_stream}";
         let series = "grpc_server_handled_total{grpc_code=Unavailable,grpc_method=LeaseKeepAlive}";
         let gauges =
             [("etcd_server_has_leader".to_owned(), 1), ("etcd_server_is_leader".to_owned(), 0)]
                 .into();
         let metrics = Metrics {
-            counters: [(series.to_owned(), unavailable)].into(),
+            counters: [(series.to_owned(), unavailable), (started.to_owned(), 2)].into(),
             gauges,
             ..Metrics::default()
         };
@@ -193,7 +231,7 @@ fn a_cancelled_renewal_is_miscounted_once() {
         (script.internals.raft, script.internals.is_inferred) = (vec![follower(1, 2)], true);
         script
     };
-    only_first("13632", ("3.6.18", "monitoring"), [script(1), script(2)]);
+    only_first("13632", ("3.6.18", "monitoring"), [script(2), script(3)]);
 }
 
 fn change(script: &mut Script, change: MembershipChange) {

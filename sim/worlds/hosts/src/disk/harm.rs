@@ -204,6 +204,14 @@ mod tests {
     }
 
     #[test]
+    fn a_meta_page_is_spared_after_an_interrupted_commit() {
+        let disk = database(300);
+        let free = open(&disk).unwrap().read().size_bytes();
+        Disk::open(&disk.mount(), "snap/db").unwrap().write_at(free, &[1]).unwrap();
+        assert_eq!(disk.harm("snap", FileDamage::RotMeta), None);
+    }
+
+    #[test]
     fn a_zeroed_or_missing_database_cannot_be_opened() {
         let disk = database(300);
         for harm in [FileDamage::ZeroDatabase, FileDamage::LoseDatabase] {

@@ -98,6 +98,13 @@ impl VirtualDisk {
         let name = damaged_file(harm, &self.names(dir))?;
         let path = join(dir, &name);
         let bytes = self.read_file(&path).ok()?;
+        // A commit ends with its meta page. One that was interrupted has overwritten pages of the
+        // state that bbolt falls back to, and those have no checksums: no server could notice.
+        if harm == FileDamage::RotMeta
+            && self.last_write(&path) != Some(rows::Database::find(&bytes)?.meta_at)
+        {
+            return None;
+        }
         let (mut offset, mut lost) = (0, Vec::new());
         match damaging_change(harm, &bytes, |below| self.draw(below))? {
             Change::Flip { offset: at, mask } => {

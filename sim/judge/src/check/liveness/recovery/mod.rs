@@ -148,6 +148,8 @@ impl Recovery<'_> {
                 });
             let waited = (*completed).min(*until).since(*invoked.max(healed));
             let allowed = self.within() + bound - bounds.round();
+            let exemption = exemption
+                .or_else(|| self.health.slow_transfer(operation, waited.saturating_sub(allowed)));
             if report.is_owed(Rule::Unanswered, exemption) && waited > allowed {
                 let text = format!(
                     "{} on {} has no answer after {} ms without a fault",

@@ -52,7 +52,7 @@ pub(in crate::check) fn check(
         let ended = operation.completed.min(history.ended);
         let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
         let exemption = match due {
-            Some(due) if ended > due => None,
+            Some(due) if ended > due => health.slow_transfer(operation, ended.since(due)),
             Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout, ended)),
             None if has_given_up => cause,
             // A response that came in the usual time has needed no exemption.

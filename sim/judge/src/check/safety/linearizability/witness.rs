@@ -564,6 +564,10 @@ fn returned(operation: &Operation) -> Moment {
 /// Whether a member of another cluster has made this write, to register with v3 discovery.
 fn is_registration(history: &History, call: &Call) -> bool {
     let Call::Put(put) = call else { return false };
-    let mut tokens = history.processes.iter().filter_map(|it| it.flag("discovery-token"));
-    tokens.any(|it| put.key.0.starts_with(format!("/_etcd/registry/{it}/members/").as_bytes()))
+    history.processes.iter().any(|process| {
+        let Some(token) = process.flag("discovery-token") else { return false };
+        let name = process.flag("name").unwrap_or("default");
+        put.key.0.starts_with(format!("/_etcd/registry/{token}/members/").as_bytes())
+            && put.value.0.starts_with(format!("{name}=").as_bytes())
+    })
 }

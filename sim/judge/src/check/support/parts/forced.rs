@@ -13,6 +13,21 @@ pub fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeI
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)
 }
 
+/// When a member was forced that then led a term again, which another member had led while it was
+/// away. Raft's guarantees hold within each of the two clusters, but not between them.
+pub fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
+    let mut forced = history.facts().processes.forced();
+    let reusing = forced.find(|up| {
+        let all = history.facts().leaderships(&internals.raft);
+        let Some(own) = all.iter().find(|it| it.member == up.host && up.from <= it.from) else {
+            return false;
+        };
+        let mut earlier = all.iter().filter(|it| it.cluster == own.cluster && it.from < up.from);
+        earlier.any(|it| it.member != up.host && own.term <= it.term)
+    });
+    reusing.map(|up| up.from)
+}
+
 /// A history without the responses and events that may reflect the entries of a period. Its writes
 /// may then have taken effect or not.
 pub fn without_responses(history: &History, period: &RangeInclusive<Time>) -> History {

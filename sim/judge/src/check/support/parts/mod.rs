@@ -46,12 +46,16 @@ pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
     history
 }
 
+pub(super) fn is_of_one_cluster(internals: &Internals) -> bool {
+    internals.committed.is_sorted_by(|a, b| a.cluster == b.cluster)
+}
+
 /// The log of the only cluster that clients have called, if the logs of others are mixed with it.
 pub(in crate::check) fn called_cluster(
     history: &History,
     internals: &Internals,
 ) -> Option<Internals> {
-    if internals.committed.is_sorted_by(|a, b| a.cluster == b.cluster) {
+    if is_of_one_cluster(internals) {
         return None;
     }
     let called = BTreeSet::from_iter(history.operations.iter().map(|it| it.member));

@@ -1,7 +1,9 @@
 //! Reads a systemd unit with its drop-ins and environment files, by the rules of systemd.unit(5),
 //! systemd.service(5) and systemd.exec(5).
 
-use std::collections::BTreeMap;
+mod sandboxing;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,13 +14,30 @@ use super::script::WITHOUT_SCRIPT;
 use super::variables::{self, Syntax, assignment, expand, lookup};
 use super::{Reader, THIS_HOST, not_found};
 use crate::files::Text;
-use crate::{Launcher, LauncherKind, Member, Problem, Remedy, Setting, Source, Topic, Unreadable};
+use crate::{
+    Launcher, LauncherKind, Member, Place, Problem, Remedy, Setting, Source, Topic, Unreadable,
+};
 
 /// Where drop-ins lie, from the lowest precedence to the highest.
 const UNIT_FOLDERS: [&str; 4] =
     ["lib/systemd/system", "usr/lib/systemd/system", "run/systemd/system", "etc/systemd/system"];
 
 const HOOKS: [&str; 4] = ["ExecStartPre", "ExecStartPost", "ExecStop", "ExecStopPost"];
+
+/// The other directives that this module reads.
+const READ: [&str; 11] = [
+    "Environment",
+    "EnvironmentFile",
+    "ExecStart",
+    "Restart",
+    "RestartSec",
+    "RuntimeMaxSec",
+    "TimeoutSec",
+    "TimeoutStartSec",
+    "TimeoutStopSec",
+    "Type",
+    "WatchdogSec",
+];
 
 /// The programs that cannot change how etcd starts, except by a removal that is read.
 const UNDERSTOOD: [&str; 9] =
@@ -36,11 +55,23 @@ struct Directive {
 }
 
 impl Directive {
+    fn place(&self) -> Place {
+        self.text.at(self.line)
+    }
+
     fn words(&self) -> Result<Vec<String>, Unreadable> {
         let unclosed = || self.text.at(self.line).refuse("a quote is not closed");
         // For systemd, `#` begins a comment only at the start of a line.
         shlex::split(&self.value.replace(" #", " \\#")).map_or_else(unclosed, Ok)
     }
+}
+
+/// The directives of a key that count: an empty value resets its list.
+fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
+    let same = all.iter().rev().filter(|it| it.key == key);
+    let mut kept: Vec<&Directive> = same.take_while(|it| !it.value.is_empty()).collect();
+    kept.reverse();
+    kept
 }
 
 impl Reader<'_> {
@@ -61,13 +92,8 @@ impl Reader<'_> {
         for path in self.drop_ins(&unit.path, &name) {
             all.extend(directives(&self.files.read(&path)?, &specifiers)?);
         }
-        // An empty value resets the list of its key.
-        let of = |key: &str| {
-            let same = all.iter().rev().filter(|it| it.key == key);
-            let mut kept: Vec<&Directive> = same.take_while(|it| !it.value.is_empty()).collect();
-            kept.reverse();
-            kept
-        };
+        let of = |key: &str| listed(&all, key);
+        self.note_unread(unit, &all);
         for other in HOOKS.into_iter().flat_map(of) {
             self.note_hook(other);
         }
@@ -90,6 +116,11 @@ impl Reader<'_> {
         // An engine or a script may fork.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
         self.found.problems.extend(unmet_promises(&all).filter(|_| is_direct));
+        // An engine starts its containers outside the unit, and `+` lifts all confinement.
+        if member.container.is_none() && !start.value.starts_with('+') {
+            member.access = sandboxing::access(&all);
+            self.found.problems.extend(sandboxing::isolation(&all));
+        }
         let before = HOOKS
             .into_iter()
             .flat_map(of)
@@ -99,6 +130,21 @@ impl Reader<'_> {
             removed: before.flat_map(|it| removed(&it)).collect(),
             ..member
         })
+    }
+
+    fn note_unread(&mut self, unit: &Text, all: &[Directive]) {
+        let is_read =
+            |key: &&str| READ.contains(key) || HOOKS.contains(key) || sandboxing::is_read(key);
+        let unread = BTreeSet::from_iter(all.iter().map(|it| &*it.key).filter(|it| !is_read(it)));
+        if !unread.is_empty() {
+            self.change(
+                &unit.at(0),
+                &format!(
+                    "These directives are not simulated: {}.",
+                    Vec::from_iter(unread).join(", ")
+                ),
+            );
+        }
     }
 
     fn note_hook(&mut self, hook: &Directive) {

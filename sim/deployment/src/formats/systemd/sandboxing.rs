@@ -1,0 +1,95 @@
+//! The directives that confine a service. Source: systemd.exec(5), "Sandboxing".
+
+use std::path::Path;
+
+use super::{Directive, listed};
+use crate::access::Access;
+use crate::{Problem, Remedy};
+
+const YES: &[&str] = &["yes", "true", "on", "1"];
+
+/// The directives that, with one of these values, make these folders read-only.
+const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
+    ("ProtectSystem", YES, &["/usr", "/boot"]),
+    ("ProtectSystem", &["full"], &["/usr", "/boot", "/etc"]),
+    ("ProtectSystem", &["strict"], &["/"]),
+    ("DynamicUser", YES, &["/"]),
+    ("ProtectHome", YES, &["/home", "/root"]),
+    ("ProtectHome", &["read-only", "tmpfs"], &["/home", "/root"]),
+];
+
+/// The lists of writable folders, each with the folder that its items are in.
+const WRITABLE: [(&str, &str); 7] = [
+    ("ReadWritePaths", "/"),
+    ("ReadWriteDirectories", "/"),
+    ("BindPaths", "/"),
+    ("StateDirectory", "/var/lib"),
+    ("CacheDirectory", "/var/cache"),
+    ("LogsDirectory", "/var/log"),
+    ("RuntimeDirectory", "/run"),
+];
+
+const READ_ONLY: [&str; 5] = [
+    "ReadOnlyPaths",
+    "ReadOnlyDirectories",
+    "BindReadOnlyPaths",
+    "InaccessiblePaths",
+    "InaccessibleDirectories",
+];
+
+/// Whether this module reads a directive.
+pub fn is_read(key: &str) -> bool {
+    PROTECTING.iter().any(|it| it.0 == key)
+        || WRITABLE.iter().any(|it| it.0 == key)
+        || READ_ONLY.contains(&key)
+        || ["WorkingDirectory", "PrivateNetwork", "RestrictAddressFamilies"].contains(&key)
+}
+
+fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {
+    listed(all, key).pop().filter(|it| values.contains(&&*it.value))
+}
+
+/// The folders of a list. An item may be optional (`-`), or be `SOURCE:DESTINATION`.
+fn folders(list: &Directive) -> impl Iterator<Item = &str> {
+    let items =
+        list.value.split_whitespace().map(|it| it.trim_matches('"').trim_start_matches(['-', '+']));
+    items.filter_map(|it| it.split(':').take(2).last())
+}
+
+pub(super) fn access(all: &[Directive]) -> Access {
+    let mut found = vec![("/dev".into(), None)];
+    for (key, values, protected) in PROTECTING {
+        let Some(it) = set_to(all, key, values) else { continue };
+        found.extend(protected.iter().map(|folder| (folder.into(), Some((key, it.place())))));
+    }
+    if set_to(all, "PrivateTmp", YES).or(set_to(all, "DynamicUser", YES)).is_some() {
+        found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
+    }
+    for (key, parent) in WRITABLE {
+        let named = listed(all, key).into_iter().flat_map(folders);
+        found.extend(named.map(|folder| (Path::new(parent).join(folder), None)));
+    }
+    for key in READ_ONLY {
+        for list in listed(all, key) {
+            found.extend(folders(list).map(|folder| (folder.into(), Some((key, list.place())))));
+        }
+    }
+    let working_dir = listed(all, "WorkingDirectory").into_iter().flat_map(folders).last();
+    Access { working_dir: working_dir.unwrap_or("/").into(), folders: found }
+}
+
+/// The directive that keeps etcd from the network.
+pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
+    let has_namespace = !listed(all, "NetworkNamespacePath").is_empty();
+    let private = set_to(all, "PrivateNetwork", YES).filter(|_| !has_namespace);
+    let mut families = listed(all, "RestrictAddressFamilies");
+    let allows_ip = |it: &&Directive| match it.value.strip_prefix('~') {
+        Some(denied) => denied.matches("AF_INET").count() < 2,
+        None => it.value.contains("AF_INET"),
+    };
+    let is_allowed = families.iter().any(allows_ip);
+    let directive = private.or(families.pop().filter(|_| !is_allowed))?;
+    let (key, place) = (&directive.key, directive.place());
+    let remedy = Remedy::new(format!("Remove {key}."), [place.replace(key, &format!("#{key}"))]);
+    Some(place.reject(format!("With this {key}, no peer and no client can reach etcd."), remedy))
+}

@@ -301,7 +301,10 @@ func requireFlat(what string, samples []int) {
 	median := func(part []int) int { return slices.Sorted(slices.Values(part))[third/2] }
 	early, late := median(samples[:third]), median(samples[len(samples)-third:])
 	fmt.Printf("%s: %d, then %d\n", what, early, late)
-	if float64(late) > float64(early)*growthMax {
+	// Compactions make a sawtooth of more than that height. A leak also raises its low points.
+	grows := func(from, to int) bool { return float64(to) > float64(from)*growthMax }
+	half := len(samples) / 2
+	if grows(early, late) && grows(slices.Min(samples[:half]), slices.Min(samples[half:])) {
 		fail("%s grows", what)
 	}
 }

@@ -11,14 +11,14 @@ use detsim_record::{
 
 use crate::exemptions::simulate;
 
-fn passing(lines: &str) -> RunRecord {
+pub fn passing(lines: &str) -> RunRecord {
     let run = simulate(&format!("cluster n1\nstart n1\n{lines}\ncheck all\n"), 1);
     assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
     run
 }
 
 /// The judgements with the raft log, and without it.
-fn judged(run: &RunRecord, edit: impl Fn(&mut History)) -> [RunRecord; 2] {
+pub fn judged(run: &RunRecord, edit: impl Fn(&mut History)) -> [RunRecord; 2] {
     [run.internals.clone(), Internals::default()].map(|internals| {
         let mut run = RunRecord { internals, ..run.clone() };
         edit(&mut run.history);
@@ -38,7 +38,7 @@ fn is_found(lines: &str, rule: &str, edit: impl Fn(&mut History)) {
 }
 
 /// The script's last request.
-fn last(history: &mut History) -> &mut Operation {
+pub fn last(history: &mut History) -> &mut Operation {
     let is_own = |it: &&mut Operation| {
         !format!("{:?}", it.call).contains("detsim-probe") && it.call != Call::LeaseLeases
     };
@@ -110,7 +110,7 @@ fn a_field_must_fit_its_member() {
     );
 }
 
-const WATCHES: &str = "watch k as=w\nput k a\nwait 3s\nwatch-cancel w";
+pub const WATCHES: &str = "watch k as=w\nput k a\nwait 3s\nwatch-cancel w";
 
 #[test]
 fn a_healthy_member_neither_cancels_a_watch_nor_leaves_it_waiting() {
@@ -442,7 +442,7 @@ fn a_restart_is_followed_by_an_audit_of_the_past() {
 
 /// Requires a finding after an edit of a run's history, with its internals.
 #[track_caller]
-fn finds(run: &RunRecord, rule: &str, edit: impl Fn(&mut History)) {
+pub fn finds(run: &RunRecord, rule: &str, edit: impl Fn(&mut History)) {
     let [run, _] = judged(run, edit);
     assert!(run.findings.iter().any(|it| it.is_named(rule)), "{:?}", run.findings);
 }

@@ -2,6 +2,7 @@
 
 mod active_faults;
 mod answers;
+mod delays;
 mod exemptions;
 mod explorer;
 mod flags;

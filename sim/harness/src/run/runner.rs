@@ -99,9 +99,12 @@ impl<'w> Runner<'w> {
         let streams = Streams::new(seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
-        let mut variables = options.go_variables().into_iter();
-        if let Some((_, revisions)) = variables.rfind(|it| it.0.ends_with("watchBatchMaxRevs")) {
-            history.settings.watch_batch_revisions = revisions;
+        for (name, value) in options.go_variables() {
+            match name.rsplit('.').next() {
+                Some("watchBatchMaxRevs") => history.settings.watch_batch_revisions = value,
+                Some("maxWatchersPerSync") => history.settings.watchers_per_sync = value,
+                _ => {}
+            }
         }
         let mut avoided = world.known_defects();
         avoided.retain(|defect| !options.reproduces(defect.name));

@@ -39,6 +39,9 @@ pub(super) const DRIFT_PPM_MAX: i32 = 1_000;
 pub(super) const OVERLOAD_REQUESTS: usize = 100;
 /// So do requests of so many bytes, which fill a raft message (`maxSizePerMsg` of etcd's server).
 pub(super) const OVERLOAD_BYTES: usize = 1 << 20;
+/// How long a watcher that is behind may wait for each batch of its like: 14 rounds of etcd's
+/// `syncWatchersLoop`. It is passed over for longer once in e^14, or a million, times.
+pub(super) const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
 /// More terms than this after the recovery deadline are an election storm.
 pub(super) const TERMS_MAX: usize = 3;
 

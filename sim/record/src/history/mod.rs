@@ -206,6 +206,8 @@ pub struct Settings {
     pub auth_token_ttl_s: u64,
     /// How many revisions a watcher that is far behind gets at a time.
     pub watch_batch_revisions: u64,
+    /// How many watchers that are behind catch up at a time.
+    pub watchers_per_sync: u64,
 }
 
 impl Default for Settings {
@@ -222,6 +224,7 @@ impl Default for Settings {
             compaction_sleep_ms: 10,
             auth_token_ttl_s: 300,
             watch_batch_revisions: 1_000,
+            watchers_per_sync: 512,
         }
     }
 }
@@ -348,6 +351,7 @@ pub struct History {
     /// The shortest timeout of any request of the harness's own clients.
     #[serde(default)]
     pub shortest_timeout_ms: Option<u64>,
+
     /// The worst that links and disks have been without a fault.
     #[serde(default)]
     pub hardware: Hardware,

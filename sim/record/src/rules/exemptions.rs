@@ -67,7 +67,9 @@ exemptions! {
     Overload "overload",
         "clients have at least 100 requests, or 1 MiB of them, in flight, or more than a member's \
          --max-concurrent-streams; or the `usual` links or disks are too slow for the data or for \
-         the election timeout; or, in real time, detsim's clients are short of processor time",
+         the election timeout; or a snapshot overtakes a follower's proposals; or more watches \
+         are open than etcd lets catch up at once; or, in real time, detsim's clients \
+         are short of processor time",
         "requests may time out or be turned away, and events and expiries may be late",
         "ten election timeouts after the load has fallen, or when the member answers a new \
          request";
@@ -136,7 +138,8 @@ exemptions! {
     /// a new leader renews all leases.
     LeaderTransfer "leader-transfer",
         "a client asked for a leadership transfer",
-        "requests in flight on any member may fail, and leases may expire late",
+        "requests in flight on any member may fail, leases may expire late, and a transfer to an \
+         impaired member may hang",
         "at once";
     /// Raft drops a configuration change while another is pending (Ongaro's thesis, section 4.1),
     /// and etcd waits for it as long as its client does. A change may also replace the leader.
@@ -144,7 +147,7 @@ exemptions! {
         "a client asked for a membership change",
         "concurrent membership changes may fail, a change whose proposal was lost may hang, and \
          leases may expire late",
-        "when the change is answered";
+        "when the change is answered, or for additions once peers have dialed updated URLs";
     /// Nobody knows whether the member would have answered in time.
     ClientTimeout "client-timeout",
         "the client gave up before the member's deadline",

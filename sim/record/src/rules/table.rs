@@ -932,13 +932,13 @@ rules! {
 
     /// A request to a surviving member gets no answer, although the cluster has recovered.
     Unanswered "recovery" / "unanswered", Liveness, Raft("section 2"),
-        unless [DeadConnection, MembershipChange, Overload];
+        unless [DeadConnection, LeaderTransfer, MembershipChange, Overload];
     => "Clients were not served though no fault was active: {last} on {who} did not succeed"
 
     /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is
     /// unhealthy.
     CannotGrow "responsiveness" / "cannot-grow", Liveness, Cluster("2.9"),
-        unless UNAVAILABLE, DELAYED;
+        unless UNAVAILABLE, DELAYED, [MembershipChange];
     => "A healthy cluster refused to add a member"
 
     /// A leader stops gracefully without a transfer, although all voters follow it.

@@ -148,12 +148,18 @@ fn await_agreement(
     Ok(false)
 }
 
+fn has_yet_to_join(member: &Member) -> bool {
+    member.has_new_identity() && member.restart == Restart::ByHeal && !member.is_up()
+}
+
 /// A voter that has yet to join and is down, if those that run are no quorum.
 fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
     let voters = || cluster.iter().copied().filter(|it| runner.cluster[*it].is_voter());
     let running = voters().filter(|it| runner.cluster[*it].is_up()).count();
-    let waits = |it: &Member| it.has_new_identity() && it.restart == Restart::ByHeal && !it.is_up();
-    voters().find(|it| waits(&runner.cluster[*it])).filter(|_| running * 2 <= voters().count())
+
+    voters()
+        .find(|it| has_yet_to_join(&runner.cluster[*it]))
+        .filter(|_| running * 2 <= voters().count())
 }
 
 /// Says which voter the probes cannot reach because of a fault, if there is one.
@@ -349,6 +355,11 @@ fn probe(
             if runner.world.now() >= until {
                 let name = &runner.cluster[index].name;
                 return Ok(Some(format!("no linearizable read succeeds through {name}")));
+            }
+            // The peer that it has asked may not have applied its addition yet.
+            if has_yet_to_join(&runner.cluster[index]) {
+                runner.pass(JOIN_AGAIN)?;
+                runner.control().restart_after_fault(index)?;
             }
             runner.pass(Duration::from_millis(50))?;
         }

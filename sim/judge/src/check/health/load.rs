@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use detsim_record::{Body, Call, Exemption, History, KeyValue, Operation, Time, Waiver};
+use detsim_record::{
+    Body, Call, Exemption, History, KeyValue, MemberIndex, Operation, Time, Waiver,
+};
 
 use super::{Health, Scope, Window};
-use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS};
+use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, UNSYNCED_WAIT};
+use crate::check::support::completion::is_timeout;
 use crate::check::support::steps::payloads;
 
 /// The times in which clients had many requests, or large ones, in flight, or in which the usual
@@ -62,6 +65,34 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
 }
 
 impl Health<'_> {
+    /// `Overload`, if a proposal has timed out and its member has installed a snapshot meanwhile.
+    /// A member answers when it applies an entry, and so never for those within a snapshot.
+    pub(in crate::check) fn overtaken_proposal(&self, operation: &Operation) -> Option<Waiver> {
+        let &Operation { ref call, member, invoked, completed, .. } = operation;
+        operation.outcome.as_ref().filter(|it| call.is_proposal() && is_timeout(it))?;
+        let until = completed.min(invoked.after(self.bounds.round()));
+        self.grant(Exemption::Overload, self.loaded(member, (invoked, until))?)
+    }
+
+    /// `Overload`, if a watch has waited no longer than etcd may take to pick it. In each round,
+    /// it picks a limited number of the watchers that are behind, at random.
+    pub(in crate::check) fn watcher_limit(
+        &self,
+        member: MemberIndex,
+        (from, to): (Time, Time),
+    ) -> Option<Waiver> {
+        let limit = self.history.settings.watchers_per_sync.max(1) as usize;
+        let open = self.history.operations.iter().filter(|it| {
+            matches!(it.call, Call::Watch(_))
+                && it.member == member
+                && it.invoked <= to
+                && from <= it.completed
+        });
+        let batches = open.count().div_ceil(limit) as u32;
+        let is_waiting = batches > 1 && to.since(from) <= UNSYNCED_WAIT * batches;
+        self.grant(Exemption::Overload, from).filter(|_| is_waiting)
+    }
+
     /// `Overload`, if a request was `late` by no more than a narrow `usual` link or disk explains.
     pub(in crate::check) fn slow_transfer(
         &self,

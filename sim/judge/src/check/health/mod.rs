@@ -13,14 +13,14 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod,
-    RaftRole, Time, Waiver,
+    Call, Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember,
+    QuietPeriod, RaftEvent, RaftRole, Time, Waiver,
 };
 
 pub(super) use self::excuses::Needs;
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
-use super::bounds::Bounds;
+use super::bounds::{Bounds, CLOCK_RESOLUTION};
 
 /// The health of one cluster.
 pub struct Health<'a> {
@@ -160,6 +160,27 @@ impl<'a> Health<'a> {
             self.during(operation.invoked.before(election), operation.invoked.after(election));
         let others = near.filter(|it| it.operation.is_some_and(|other| other != operation.id));
         others.map(Window::waiver).find(|it| it.exemption == Exemption::MembershipChange)
+    }
+
+    /// `LeaderTransfer`, if the operation is one to a member that did not reliably follow the
+    /// leader. Raft then gives up, but etcd waits for as long as its client does.
+    pub(super) fn aborted_transfer(&self, operation: &Operation) -> Option<Waiver> {
+        let Call::MoveLeader { target } = operation.call else { return None };
+        let member = self.internals?.raft.iter().rfind(|it| it.identity == target)?.member;
+        let before = operation.invoked.before(CLOCK_RESOLUTION);
+        let span = self.spans_from(member, before).first()?;
+        let is_impaired = span.term.is_err() || operation.invoked < span.reliable_since;
+        self.grant(Exemption::LeaderTransfer, operation.invoked).filter(|_| is_impaired)
+    }
+
+    /// When a member has loaded a state in `from..=to`, from a snapshot or at a start.
+    pub(super) fn loaded(&self, member: MemberIndex, (from, to): (Time, Time)) -> Option<Time> {
+        let internals = self.internals?;
+        let loads =
+            internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
+        let mut loads =
+            loads.map(|it| (it.member, it.at)).chain(internals.installs.iter().copied());
+        loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|it| it.1)
     }
 
     /// All quiet periods, in order.

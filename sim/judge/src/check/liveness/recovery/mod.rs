@@ -143,6 +143,7 @@ impl Recovery<'_> {
             let may_be_lost = is_early && call.is_membership_change();
             let exemption = (self.health.dead_connection(operation, *until))
                 .or_else(|| self.health.competing_change(operation))
+                .or_else(|| self.health.aborted_transfer(operation))
                 .or_else(|| {
                     self.health.grant(Exemption::MembershipChange, *invoked).filter(|_| may_be_lost)
                 });

@@ -160,7 +160,9 @@ impl<'a> Service<'a> {
             (is_full || space::is_alarm_raised(self.history, operation)).then_some(Exemption::Quota)
         } else if matches!(call, Call::MoveLeader { .. }) {
             Some(Exemption::LeaderTransfer)
-        } else if let Some(waiver) = health.competing_change(operation) {
+        } else if let Some(waiver) =
+            health.competing_change(operation).or_else(|| health.overtaken_proposal(operation))
+        {
             return Some((reason, Some(waiver)));
         } else if is_client_timeout(outcome)
             && let Some(busy) =
@@ -217,6 +219,7 @@ impl<'a> Service<'a> {
             .or(slow.filter(|_| has_given_up))
             .or_else(|| health.competing_change(operation))
             .or_else(|| health.grant(Exemption::ClientTimeout, completed).filter(|_| is_impatient))
+            .or_else(|| health.overtaken_proposal(operation))
             .or_else(|| health.stream_limit(operation).filter(|_| meaning == Meaning::Connection))
             .or_else(|| self.unreached(operation).filter(|_| meaning == Meaning::Connection))
     }

@@ -1,8 +1,9 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_record::{Call, History, Operation, Outcome, Rule, Time, Waiver};
+use detsim_record::{Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
 
+use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -41,6 +42,15 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     // Those that follow sort first, the longest first.
     voters.sort_unstable();
     let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
+    // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
+    let dialing = operation.invoked.before(health.bounds.healthy_interval() + REDIAL);
+    let mut recent = health.during(dialing, operation.invoked);
+    let is_update = |op: OpId| {
+        matches!(health.history.operations[op.0 as usize].call, Call::MemberUpdate { .. })
+    };
+    if let Some(update) = recent.find(|it| it.operation.is_some_and(is_update)) {
+        return Some(Err(update.waiver()));
+    }
     let is_enough =
         |since: Time| since.after(health.bounds.healthy_interval()) <= operation.invoked;
     Some(

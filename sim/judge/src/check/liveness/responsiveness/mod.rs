@@ -52,7 +52,13 @@ pub(in crate::check) fn check(
         let ended = operation.completed.min(history.ended);
         let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
         let exemption = match due {
-            Some(due) if ended > due => health.slow_transfer(operation, ended.since(due)),
+            Some(due) if ended > due => {
+                let late = ended.since(due);
+                let lost = health
+                    .overtaken_proposal(operation)
+                    .filter(|_| late <= health.bounds.lost_proposal());
+                lost.or_else(|| health.slow_transfer(operation, late))
+            }
             Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout, ended)),
             None if has_given_up => cause,
             // A response that came in the usual time has needed no exemption.
@@ -105,7 +111,9 @@ fn deadline(
 ) -> (Option<Time>, Option<Waiver>) {
     let Operation { call, invoked, completed, .. } = operation;
     let bounds = &health.bounds;
-    if let Some(exemption) = health.competing_change(operation) {
+    if let Some(exemption) =
+        health.competing_change(operation).or_else(|| health.aborted_transfer(operation))
+    {
         return (None, Some(exemption));
     }
     let disconnection = health.disconnection(operation);

@@ -2,7 +2,7 @@
 //! `log` and `membership` hold errors to the exact state, as `authorization` does to the users.
 
 use detsim_record::{
-    Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftEvent, RaftRole, Time,
+    Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftRole, Time,
 };
 
 use super::{Fit, Known, members, require, waits};
@@ -149,13 +149,11 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
 
 /// Whether a member may have installed a snapshot, which has no tokens, or had a wrong clock.
 fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, (from, to): (Time, Time)) -> bool {
-    let Some(internals) = known.health.internals else {
+    if known.health.internals.is_none() {
         return known.health.excuse(member, Needs::Quorum, (from, to)).is_some();
-    };
-    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-    let mut loads = loads.map(|it| (it.member, it.at)).chain(internals.installs.iter().copied());
+    }
     let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
-    loads.any(|(host, at)| host == member && (from..=to.after(TIMER_DELAY)).contains(&at))
+    known.health.loaded(member, (from, to.after(TIMER_DELAY))).is_some()
         || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
 }
 

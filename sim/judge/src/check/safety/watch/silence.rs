@@ -124,6 +124,7 @@ impl<'a> Silences<'a> {
             return Some(waiver.map_or(Ok(usual), Err));
         }
         waiver = waiver.or_else(|| health.dead_stream(operation));
+        waiver = waiver.or_else(|| health.watcher_limit(operation.member, (gap.from, gap.until)));
         let due = health.healthy_for(operation.member, Needs::Quorum, (gap.from, allowed));
         let excuse = health.excuse(operation.member, Needs::Quorum, (gap.from, gap.until));
         Some(waiver.or(excuse.filter(|_| gap.until <= due)).map_or(Ok(due), Err))

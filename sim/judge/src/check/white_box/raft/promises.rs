@@ -123,7 +123,7 @@ impl Raft<'_> {
             if consistent < promised {
                 let text = format!(
                     "{who} starts from a database with consistent index {consistent}, though it \
-                     had synced one with index {promised}"
+                     had committed one with index {promised}"
                 );
                 broken(Rule::DatabaseLost, text);
             }

@@ -137,7 +137,7 @@ fn every_kind_of_page_is_legible_and_works() {
         ("run", &*format!("explain {quiet} --seed 1")),
         ("failure", "explain restore.scenario --seed 2"),
         ("expected", "explain bootstrap/token-collision-peer-hidden --seed 1"),
-        ("certainty", "explain wipe.scenario --seed 1 --certainty=1s"),
+        ("certainty", "explain wipe.scenario --seed 1 --certainty=5m"),
         ("porcupine", "check memory/register-cached-lines/history.json"),
         ("jepsen", "check jepsen.edn"),
         ("elle", "check elle.edn"),

@@ -287,10 +287,11 @@ impl Member {
         if self.has_new_identity() { self.membership.added_to } else { self.membership.generation }
     }
 
-    /// Whether it was removed before it had joined. If it was restarted with an empty log, it knows
-    /// no peer, and none talks to it: it can neither serve nor learn that it should exit.
+    /// Whether it may have been removed before it had joined. If it was restarted with an empty
+    /// log, it knows no peer, and none talks to it: it can neither serve nor learn that it should
+    /// exit.
     pub fn is_stray(&self) -> bool {
-        self.membership.role == Role::Removed && self.is_joining()
+        (self.membership.role == Role::Removed || self.membership.is_leaving) && self.is_joining()
     }
 
     /// Whether it is in the configuration.

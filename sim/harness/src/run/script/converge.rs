@@ -59,6 +59,10 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     let clusters = runner.cluster.clusters();
     for cluster in &clusters {
         let leads = await_agreement(runner, cluster, until)?;
+        // A removal that timed out may have been committed after the last list of members.
+        let is_unsure = |it: &Member| it.is_stray() && it.is_in_configuration();
+        runner.cluster.is_config_doubtful |=
+            leads && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
         if leads && runner.cluster.is_config_doubtful {
             resolve_configuration(runner, until)?;
         }

@@ -290,7 +290,9 @@ pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
 
 /// A tally as a section of a page.
 pub(crate) fn tally_section(tally: &Tally) -> maud::Markup {
-    maud::html! { section { h2 { (HEADING) } ul { @for line in tally.lines() { li { (line) } } } } }
+    let mut lines = tally.lines();
+    lines[0].insert_str(0, "runs: ");
+    maud::html! { section { h2 { (HEADING) } ul { @for line in lines { li { (line) } } } } }
 }
 
 #[cfg(test)]

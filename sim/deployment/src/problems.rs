@@ -286,6 +286,9 @@ fn unwritable(member: &Member) -> Option<Problem> {
         let (setting, place) = member.access.denial(&full)?;
         let how = match member.container {
             Some(_) => "Mount a writable volume there.",
+            None if *setting == "ProtectHome" || setting.starts_with("Inaccessible") => {
+                "Move it to a StateDirectory, or remove that directive."
+            }
             None => "Name it in StateDirectory or ReadWritePaths, or move it.",
         };
         Some(place.reject(

@@ -4,7 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AlarmEntry, Call, Event, KeyValue, MemberEntry, MemberIndex, OpId, RaftFact, SharedVec, Time,
+    AlarmEntry, Call, Event, KeyValue, MemberEntry, MemberIndex, OpId, RaftEvent, RaftFact,
+    SharedVec, Time,
 };
 
 /// What a committed entry does to the replicated state.
@@ -537,4 +538,12 @@ pub struct Internals {
     /// When real servers logged that they had installed a leader's snapshot, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub installs: Vec<(MemberIndex, Time)>,
+}
+
+impl Internals {
+    /// When simulated members loaded a state, from a snapshot or at a start, in order.
+    pub fn loads(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
+        let all = self.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
+        all.map(|it| (it.member, it.at))
+    }
 }

@@ -526,4 +526,10 @@ fn a_forced_member_may_lead_a_term_that_it_has_missed() {
     assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
     let led = run.history.facts().leaderships(&run.internals.raft);
     assert!(!led.is_sorted_by(|a, b| a.term < b.term) && run.internals.discarded.is_none());
+
+    // Without a term that it has missed, the checks of the log go on.
+    let is_exempt = |run: &RunRecord| {
+        run.obligations().values().any(|it| it.exempted.contains_key("forced-new-cluster"))
+    };
+    assert!(is_exempt(&run) && !is_exempt(&simulate(&lines.replace("wait 3s\n", ""), 1)));
 }

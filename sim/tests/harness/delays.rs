@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{History, MemberIndex, Outcome, Time, Verdict};
+use detsim_record::{History, MemberIndex, Outcome, Release, Time, Verdict};
 
 use crate::answers::{WATCHES, finds, judged, last, passing};
 use crate::exemptions::simulate;
@@ -16,16 +16,32 @@ fn times_out(seconds: u64) -> impl Fn(&mut History) {
 }
 
 #[test]
-fn a_transfer_may_hang_only_if_its_target_is_impaired() {
-    let hangs = |down| {
+fn a_transfer_may_hang_only_on_etcd_and_if_its_target_is_impaired() {
+    let hangs = |down, release| {
         let text = format!(
             "cluster n1 n2 n3\nstart all\nmove-leader n1\nkill {down}\nwait 20s\n\
              move-leader n3 via=n1; expect any\nwait 60s\ncheck all\n"
         );
-        let [run, _] = judged(&simulate(&text, 1), times_out(50));
+        let mut run = simulate(&text, 1);
+        run.history.processes.iter_mut().for_each(|it| it.release = release);
+        let [run, _] = judged(&run, times_out(50));
         run.findings.iter().any(|it| it.is_named("hangs"))
     };
-    assert!(hangs("n2") && !hangs("n3"));
+    let etcd = Some(Release { minor: 7, patch: 5 });
+    assert!(hangs("n2", etcd) && hangs("n3", None) && !hangs("n3", etcd));
+}
+
+#[test]
+fn a_quorum_that_a_pending_disk_error_takes_down_need_not_recover() {
+    for (members, failing) in [("n1", "n1"), ("n1 n2 n3", "n2"), ("n1 n2 n3", "n2 n3")] {
+        let text = format!(
+            "cluster {members}\nstart all\nput a 1\nwait 1s\ndisk {failing} sync-error\n\
+             converge\ncheck all\n"
+        );
+        let run = simulate(&text, 1);
+        assert!(run.findings.is_empty(), "{failing}: {:?}", run.findings);
+        assert_eq!(run.verdict == Verdict::Passed, failing == "n2", "{}", run.reason);
+    }
 }
 
 #[test]

@@ -89,6 +89,7 @@ fn no_secret_reaches_a_scenario() {
 fn a_launcher_must_let_etcd_write_and_be_reached() {
     let etcd = "etcd --name a --data-dir /var/lib/db";
     let unit = |lines| format!("[Service]\nExecStart=/bin/{etcd}\n{lines}\n");
+    let home = |lines| unit(lines).replace("/var/lib/db", "~/db").replace('~', "/home");
     let docker = |options| format!("docker run {options} etcd {etcd}");
     let pod = |more| {
         format!(
@@ -102,6 +103,12 @@ fn a_launcher_must_let_etcd_write_and_be_reached() {
         (unit("ProtectSystem=strict"), unit("ProtectSystem=full")),
         (unit("DynamicUser=yes\nStateDirectory=d"), unit("DynamicUser=yes\nStateDirectory=db")),
         (unit("ReadOnlyPaths=/var"), unit("ReadOnlyPaths=/var\nReadWritePaths=/a -/var/lib/")),
+        (unit("InaccessiblePaths=/var\nStateDirectory=db"), unit("InaccessiblePaths=/var/l")),
+        (home("ProtectHome=yes\nBindPaths=~/db"), home("ProtectHome=tmpfs\nBindPaths=~/db")),
+        (
+            home("ProtectHome=tmpfs\nReadWritePaths=~/db"),
+            home("ProtectHome=read-only\nReadWritePaths=~/db"),
+        ),
         (unit("PrivateNetwork=yes"), unit("PrivateNetwork=yes\nPrivateNetwork=no")),
         (unit("RestrictAddressFamilies=AF_UNIX"), unit("RestrictAddressFamilies=~AF_UNIX")),
         (docker("-v d:/var/lib:z,ro"), docker("-v c:/var:ro -v d:/var/lib")),

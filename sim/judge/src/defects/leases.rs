@@ -95,6 +95,7 @@ impl<'a> Case<'a> {
         let (id, end) = self.shown_end(cited)?;
         let timeout = request_timeout(&self.run.history.settings);
         let (mut earliest, mut is_shortened) = (Time::NEVER, false);
+        let (mut renewed, mut ttl) = (Time::ZERO, Duration::ZERO);
         for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
             let ttl_s = promise(renewal).filter(|it| it.0 == id).map(|it| it.1);
             let may_renew = renewal.call == Call::LeaseKeepAlive { id }
@@ -103,12 +104,17 @@ impl<'a> Case<'a> {
                 continue;
             }
             let &Operation { invoked, completed, .. } = renewal;
-            let suffers = |kind| {
+            let leaders = || self.leaderships().iter().filter(|it| it.from <= completed);
+            let leads = |member: &MemberIndex| {
+                leaders().any(|it| it.member == *member && invoked <= it.until)
+            };
+            let faults = |kind| {
                 self.facts()
                     .faults
                     .of_kind(kind)
-                    .any(|it| it.from <= completed && invoked <= it.felt_until)
+                    .filter(|it| it.from <= completed && invoked <= it.felt_until)
             };
+            let suffers = |kind| faults(kind).next().is_some();
             // Then a checkpoint from before the keep-alive may be applied only during it.
             let lags = suffers(FaultKind::Stall) || suffers(FaultKind::Disk);
             let since = if lags { invoked.before(timeout) } else { invoked };
@@ -119,18 +125,24 @@ impl<'a> Case<'a> {
                 .iter()
                 .filter(|it| (since..=completed).contains(&it.at));
             let saved = Vec::from_iter(log.filter_map(|it| Some((it.at, saved_ttl(it, id)?))));
-            let has_waited =
-                suffers(FaultKind::Stall) || saved.iter().any(|it| invoked <= it.0 && it.1 == 0);
+            let has_waited = faults(FaultKind::Stall).any(|it| it.fault.members.iter().any(leads))
+                || saved.iter().any(|it| invoked <= it.0 && it.1 == 0);
+            // A new leader renews all leases. One that has expired already must be refused.
+            let last = leaders().map(|it| it.from.after(timeout)).fold(renewed, Time::max);
+            let was_alive = invoked <= last.after(ttl);
             if has_waited
                 && may_renew
+                && was_alive
                 && earliest <= completed
                 && (earliest.max(invoked)..=completed.after(timeout)).contains(&end)
             {
                 return Some(Race::Expiry);
             }
+            renewed = renewed.max(completed);
             let Some(ttl_s) = ttl_s else { continue };
+            ttl = seconds(ttl_s);
             let uncleared = saved.iter().rev().take_while(|it| it.1 > 0);
-            let promised = invoked.after(seconds(ttl_s));
+            let promised = invoked.after(ttl);
             earliest = uncleared
                 .map(|it| it.0.max(invoked).after(seconds(it.1)))
                 .fold(promised, Time::min);

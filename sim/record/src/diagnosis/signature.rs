@@ -1,7 +1,7 @@
 //! Computes a failure's signature, the name by which failed runs are grouped: `checker/rule`. If
 //! many bugs violate one rule, a detail that tells them apart is added, such as a panic's message.
 
-use crate::{Call, Claim, Finding, History, Internals, ProcessExit, RaftEvent, Rule, RunRecord};
+use crate::{Call, Claim, Finding, History, Internals, ProcessExit, Rule, RunRecord};
 
 /// `checker/rule` and, in parentheses: for a crash the shape of its message, for divergence whether
 /// it began with loaded data, for a missing permission check the kind of request, and for an
@@ -32,8 +32,7 @@ fn onset(internals: &Internals, finding: &Finding) -> Option<&'static str> {
     if process > 0 && first?.at == finding.at {
         return Some("at a restart");
     }
-    let mut facts = internals.facts.iter().filter(|it| (it.at, it.member) == here);
-    facts.any(|it| matches!(it.event, RaftEvent::Loaded { .. })).then_some("at a snapshot")
+    internals.loads().any(|(member, at)| (at, member) == here).then_some("at a snapshot")
 }
 
 /// etcd's name for the request of a finding, if it is one on keys or leases.

@@ -139,7 +139,7 @@ exemptions! {
     LeaderTransfer "leader-transfer",
         "a client asked for a leadership transfer",
         "requests in flight on any member may fail, leases may expire late, and a transfer to an \
-         impaired member may hang",
+         impaired member may hang in etcd",
         "at once";
     /// Raft drops a configuration change while another is pending (Ongaro's thesis, section 4.1),
     /// and etcd waits for it as long as its client does. A change may also replace the leader.

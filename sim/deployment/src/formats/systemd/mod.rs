@@ -60,7 +60,7 @@ impl Directive {
     }
 
     fn words(&self) -> Result<Vec<String>, Unreadable> {
-        let unclosed = || self.text.at(self.line).refuse("a quote is not closed");
+        let unclosed = || self.place().refuse("a quote is not closed");
         // For systemd, `#` begins a comment only at the start of a line.
         shlex::split(&self.value.replace(" #", " \\#")).map_or_else(unclosed, Ok)
     }
@@ -148,7 +148,7 @@ impl Reader<'_> {
     }
 
     fn note_hook(&mut self, hook: &Directive) {
-        let (place, what) = (hook.text.at(hook.line), format!("{} is not run.", hook.key));
+        let (place, what) = (hook.place(), format!("{} is not run.", hook.key));
         match hook.value.trim_start_matches(['-', '+', '!']).split(' ').next().map(program) {
             Some(name) if UNDERSTOOD.contains(&name) => self.change(&place, &what),
             _ => self.guess(&place, Topic::Starts, &what, WITHOUT_SCRIPT),
@@ -182,8 +182,7 @@ impl Reader<'_> {
             }
         }
         for directive in files {
-            let (place, named) =
-                (directive.text.at(directive.line), directive.value.trim_start_matches('-'));
+            let (place, named) = (directive.place(), directive.value.trim_start_matches('-'));
             match self.files.find(&unit.path, named) {
                 Some(path) => {
                     let file = self.files.read(&path)?;
@@ -223,7 +222,7 @@ impl Reader<'_> {
                 None => words.push(expand(&word, Syntax::Systemd, variables, &mut unset)),
             }
         }
-        self.note_unset(&start.text.at(start.line), unset);
+        self.note_unset(&start.place(), unset);
         words
             .iter_mut()
             .take(1)
@@ -285,10 +284,8 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
             _ => None,
         }),
         restarting: Some(match policy {
-            Some(policy) => policy.text.at(policy.line).replace(&policy.value, "on-failure"),
-            None => {
-                start.text.at(start.line).insert("ExecStart", "Restart=on-failure\nRestartSec=5")
-            }
+            Some(policy) => policy.place().replace(&policy.value, "on-failure"),
+            None => start.place().insert("ExecStart", "Restart=on-failure\nRestartSec=5"),
         }),
         start_delay: all
             .iter()

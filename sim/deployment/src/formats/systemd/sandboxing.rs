@@ -7,6 +7,7 @@ use crate::access::Access;
 use crate::{Problem, Remedy};
 
 const YES: &[&str] = &["yes", "true", "on", "1"];
+const HOMES: &[&str] = &["/home", "/root"];
 
 /// The directives that, with one of these values, make these folders read-only.
 const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
@@ -14,8 +15,8 @@ const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
     ("ProtectSystem", &["full"], &["/usr", "/boot", "/etc"]),
     ("ProtectSystem", &["strict"], &["/"]),
     ("DynamicUser", YES, &["/"]),
-    ("ProtectHome", YES, &["/home", "/root"]),
-    ("ProtectHome", &["read-only", "tmpfs"], &["/home", "/root"]),
+    ("ProtectHome", YES, HOMES),
+    ("ProtectHome", &["read-only", "tmpfs"], HOMES),
 ];
 
 /// The lists of writable folders, each with the folder that its items are in.
@@ -56,6 +57,16 @@ fn folders(list: &Directive) -> impl Iterator<Item = &str> {
     items.filter_map(|it| it.split(':').take(2).last())
 }
 
+/// Whether a folder of the list `key` is below one that is hidden, so that the list cannot open it.
+fn is_hidden(all: &[Directive], key: &str, folder: &Path) -> bool {
+    let lists = READ_ONLY.iter().filter(|it| it.starts_with("Inaccessible"));
+    let mut hidden = lists.flat_map(|it| listed(all, it)).flat_map(folders);
+    let tmpfs = set_to(all, "ProtectHome", &["tmpfs"]).filter(|_| key != "BindPaths");
+    let hides_homes = set_to(all, "ProtectHome", YES).or(tmpfs).is_some();
+    hidden.any(|it| folder.starts_with(it))
+        || hides_homes && HOMES.iter().any(|it| folder.starts_with(it))
+}
+
 pub(super) fn access(all: &[Directive]) -> Access {
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
@@ -67,7 +78,8 @@ pub(super) fn access(all: &[Directive]) -> Access {
     }
     for (key, parent) in WRITABLE {
         let named = listed(all, key).into_iter().flat_map(folders);
-        found.extend(named.map(|folder| (Path::new(parent).join(folder), None)));
+        let named = named.map(|folder| Path::new(parent).join(folder));
+        found.extend(named.filter(|it| !is_hidden(all, key, it)).map(|it| (it, None)));
     }
     for key in READ_ONLY {
         for list in listed(all, key) {

@@ -74,6 +74,11 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
             false => Some("no leader on which all running members agree".to_owned()),
         };
         if let Some(missing) = missing {
+            // The probe may have triggered a fault that was not healed, such as a disk error.
+            let survivors = match runner.history.healed {
+                Some(_) => survivors,
+                None => survivors.and(survivors_of(runner, cluster)),
+            };
             let survivors = unreachable_voter(runner, cluster).map_or(survivors, Err);
             return Err(not_recovered(runner, &missing, within, survivors));
         }

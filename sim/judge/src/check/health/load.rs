@@ -21,8 +21,8 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
     let hardware = health.history.hardware;
     let slow = match hardware.fits(health.bounds.election()) {
-        Ok(()) => backlogs(health),
-        Err(_) => vec![(Time::ZERO, Time::NEVER)],
+        Ok(()) => health.backlogs(),
+        Err(_) => &[(Time::ZERO, Time::NEVER)],
     };
     all.extend(
         slow.iter()
@@ -65,6 +65,10 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
 }
 
 impl Health<'_> {
+    fn backlogs(&self) -> &[(Time, Time)] {
+        self.backlogs.get_or_init(|| backlogs(self))
+    }
+
     /// `Overload`, if a proposal has timed out and its member has installed a snapshot meanwhile.
     /// A member answers when it applies an entry, and so never for those within a snapshot.
     pub(in crate::check) fn overtaken_proposal(&self, operation: &Operation) -> Option<Waiver> {
@@ -105,8 +109,8 @@ impl Health<'_> {
         // A backlog counts only the answers that have arrived.
         let may_be_arriving = operation.reply().is_none()
             && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
-        let all = self.backlogs.get_or_init(|| backlogs(self));
-        let backlog = all
+        let backlog = self
+            .backlogs()
             .iter()
             .find(|it| it.0 <= operation.completed && operation.invoked <= it.1)
             .map(|it| it.0);

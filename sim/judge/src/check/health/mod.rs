@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Call, Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember,
-    QuietPeriod, RaftEvent, RaftRole, Time, Waiver,
+    QuietPeriod, RaftRole, Time, Waiver,
 };
 
 pub(super) use self::excuses::Needs;
@@ -163,9 +163,10 @@ impl<'a> Health<'a> {
     }
 
     /// `LeaderTransfer`, if the operation is one to a member that did not reliably follow the
-    /// leader. Raft then gives up, but etcd waits for as long as its client does.
+    /// leader. Raft then gives up, but etcd waits for as long as its client does. detcd answers.
     pub(super) fn aborted_transfer(&self, operation: &Operation) -> Option<Waiver> {
         let Call::MoveLeader { target } = operation.call else { return None };
+        self.history.process_of(operation)?.release?;
         let member = self.internals?.raft.iter().rfind(|it| it.identity == target)?.member;
         let before = operation.invoked.before(CLOCK_RESOLUTION);
         let span = self.spans_from(member, before).first()?;
@@ -176,10 +177,7 @@ impl<'a> Health<'a> {
     /// When a member has loaded a state in `from..=to`, from a snapshot or at a start.
     pub(super) fn loaded(&self, member: MemberIndex, (from, to): (Time, Time)) -> Option<Time> {
         let internals = self.internals?;
-        let loads =
-            internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-        let mut loads =
-            loads.map(|it| (it.member, it.at)).chain(internals.installs.iter().copied());
+        let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|it| it.1)
     }
 

@@ -140,16 +140,21 @@ fn a_shortened_renewal_leaves_what_its_checkpoint_saved() {
 
 #[test]
 fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
-    let script = |id, answered| {
+    let script = |id, sent: u64, answered| {
         let mut script = with_lease(9);
         script.log(1, OpId(0));
-        script.entry(8 * S + 5, Command::LeaseCheckpoints(vec![(id, 0)]), None);
+        script.entry(sent + 5, Command::LeaseCheckpoints(vec![(id, 0)]), None);
         script.entry(11 * S, Command::LeaseExpired { id: 7 }, None);
         let renewed = Body::LeaseKeepAlive { id: 7, ttl_s: 9 };
-        script.ok(8 * S, answered, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
+        script.ok(sent, answered, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
         script
     };
-    let scripts = [script(7, 10 * S), script(8, 10 * S), script(7, 8 * S + 10)];
+    let scripts = [
+        script(7, 8 * S, 10 * S),
+        script(8, 8 * S, 10 * S),
+        script(7, 8 * S, 8 * S + 10),
+        script(7, 10 * S + S / 2, 11 * S - 1),
+    ];
     only_first("overtaken-renewal", ("3.7.5", "leases"), scripts);
 }
 

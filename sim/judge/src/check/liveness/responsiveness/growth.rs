@@ -1,7 +1,7 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_record::{Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
+use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
 
 use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
@@ -45,9 +45,7 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
     let dialing = operation.invoked.before(health.bounds.healthy_interval() + REDIAL);
     let mut recent = health.during(dialing, operation.invoked);
-    let is_update = |op: OpId| {
-        matches!(health.history.operations[op.0 as usize].call, Call::MemberUpdate { .. })
-    };
+    let is_update = |op: OpId| may_change_urls(health.history, op);
     if let Some(update) = recent.find(|it| it.operation.is_some_and(is_update)) {
         return Some(Err(update.waiver()));
     }
@@ -58,4 +56,20 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
             is_enough(since).then_some(since).ok_or(health.without_quorum(since))
         }),
     )
+}
+
+/// Whether an operation is an update of a member, unless to URLs that it has had in all earlier
+/// lists and updates.
+fn may_change_urls(history: &History, op: OpId) -> bool {
+    let (earlier, rest) = history.operations.split_at(op.0 as usize);
+    let Call::MemberUpdate { id, peer_urls } = &rest[0].call else { return false };
+    let known = earlier.iter().filter_map(|it| match (&it.call, it.reply().map(|it| &it.body)) {
+        (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
+        (_, Some(Body::Members { members, .. })) => {
+            members.iter().find(|it| it.id == *id).map(|it| &it.peer_urls)
+        }
+        _ => None,
+    });
+    let known = Vec::from_iter(known);
+    known.is_empty() || known.iter().any(|it| *it != peer_urls)
 }

@@ -299,6 +299,23 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
 }
 
 #[test]
+fn only_a_recent_change_of_peer_urls_excuses_a_refused_member_add() {
+    for (url, at, is_found) in [("b", 49_000, false), ("a", 49_000, true), ("b", 20_000, true)] {
+        let mut script = led();
+        for (url, at) in [("a", 10_000), (url, at)] {
+            let update = Call::MemberUpdate { id: 2, peer_urls: vec![url.to_owned()] };
+            let op = script.invoke_at(0, at * 1_000, update);
+            script.unknown(op, at * 1_000 + 10);
+        }
+        let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
+        let op = script.invoke_at(0, 50_000_000, add);
+        script.fail(op, 50_000_010, "etcdserver: unhealthy cluster");
+        script.history.ended = ms(60_000);
+        assert_eq!(!rules(&script).is_empty(), is_found, "{url} at {at}");
+    }
+}
+
+#[test]
 fn a_recently_restarted_voter_does_not_count_for_member_add() {
     for (at, is_found) in [(20_000, false), (26_000, true)] {
         let mut script = led();

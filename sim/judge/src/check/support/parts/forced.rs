@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use detsim_record::{History, Internals, RaftEvent, Time};
+use detsim_record::{History, Internals, Time};
 
 /// From when the first entry existed that may be lost, until the cluster was forced.
 pub fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
@@ -44,9 +44,7 @@ pub fn without_responses(history: &History, period: &RangeInclusive<Time>) -> Hi
 /// What stays true of the members although their log was rewritten: terms, roles and leaders. It is
 /// as much as a real server shows whose WAL cannot be read.
 pub fn without_log(internals: &Internals) -> Internals {
-    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-    let mut installs = internals.installs.clone();
-    installs.extend(loads.map(|it| (it.member, it.at)));
+    let installs = internals.installs.iter().copied().chain(internals.loads()).collect();
     Internals {
         raft: internals.raft.clone(),
         ready: internals.ready.clone(),

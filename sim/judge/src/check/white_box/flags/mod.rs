@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, MemberIndex, OpId, Operation, Outcome,
-    ProcessFlags, RaftEvent, RaftRole, Reply, ResourceSample, Rule, Time, Watched,
+    ProcessFlags, RaftRole, Reply, ResourceSample, Rule, Time, Watched,
 };
 
 use super::resources::by_process;
@@ -37,8 +37,7 @@ pub(in crate::check) fn check(
         report.not_checked("flags: this world records no internal state");
         return report.finish();
     };
-    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-    let loads = loads.map(|it| (it.member, it.at..=it.at));
+    let loads = internals.loads().map(|(member, at)| (member, at..=at));
     // A real server logs that it has installed a snapshot when it has finished.
     let installs = internals
         .installs

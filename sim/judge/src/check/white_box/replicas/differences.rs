@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use detsim_record::{
     Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
-    MemberEntry, MemberIndex, RaftEvent, Sample, Time,
+    MemberEntry, MemberIndex, Sample, Time,
 };
 
 use crate::check::support::describe;
@@ -129,10 +129,7 @@ fn since(internals: &Internals, applied: &Applied) -> String {
     if incarnation > 0 && internals.applied.iter().find(of_process) == Some(applied) {
         return format!("its restart at {seconds:.3} s (entry {index})");
     }
-    let is_loaded = internals.facts.iter().any(|fact| {
-        (fact.at, fact.member) == (at, member) && matches!(fact.event, RaftEvent::Loaded { .. })
-    });
-    if is_loaded {
+    if internals.loads().any(|it| it == (member, at)) {
         return format!("it installed a snapshot at {seconds:.3} s (entry {index})");
     }
     let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == (cluster, index));

@@ -16,6 +16,8 @@ pub enum Topic {
     Starts,
     /// What a member does that has no data.
     EmptyDisk,
+    /// The same, and whether the cluster comes up.
+    Bootstrap,
     /// The names and dates in certificates.
     Certificates,
     /// How clients reach members.

@@ -293,3 +293,34 @@ fn a_step_that_hangs_on_a_missing_file_is_undecided_and_names_it() {
     let line = line.replace("settings", "power-loss --max-outage 1s");
     Done::of(&workdir, &line).assert(7, &["failed    power-loss      ####################>"]);
 }
+
+#[test]
+#[ignore = "needs etcd: .ci/full rehearsals"]
+fn what_a_script_computes_or_only_a_real_host_has_is_undecided() {
+    let workdir = Workdir::new("rehearse-unknown");
+    write(&workdir, "start", "etcd --name a --data-dir /d --initial-cluster $(peers)\n");
+    Done::of(&workdir, "rehearse start --server etcd=3.6 --only first-start")
+        .assert(6, &["undecided first-start"]);
+    write(&workdir, "e.service", "[Service]\nExecStart=/bin/etcd --data-dir /d\n");
+    for (script, lack) in [
+        ("echo Cannot read /etc/pki/client.crt; exit 1", "lacks: \"Cannot read"),
+        ("kubectl get pods; kubectl exec etcd", "lacks: `kubectl exec etcd`"),
+    ] {
+        write(&workdir, "restore", format!("#!/bin/bash\n{script}\n"));
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(workdir.0.join("restore"), mode).unwrap();
+        let line = "rehearse e.service --server etcd=3.6 --only runbook --restore-script restore";
+        Done::of(&workdir, line).assert(6, &["undecided runbook", lack]);
+    }
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full rehearsals"]
+fn of_two_keys_that_differ_in_case_the_exact_one_counts() {
+    let workdir = Workdir::new("rehearse-case");
+    for (key, expected) in [("proxy", "steps: 2 passed"), ("Proxy", "Proxy is ignored")] {
+        write(&workdir, "e.yaml", format!("name: a\ndata-dir: /d\n{key}: 'off'\n"));
+        Done::of(&workdir, "rehearse e.yaml --server etcd=3.5 --only settings")
+            .assert(0, &[expected]);
+    }
+}

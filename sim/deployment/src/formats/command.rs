@@ -176,7 +176,7 @@ impl Reader<'_> {
                     member.origins.insert(flag, Origin::Assumed);
                     self.guess(
                         place,
-                        Topic::EmptyDisk,
+                        Topic::Bootstrap,
                         &format!("A script works out {flag}, and it is not run."),
                         WITHOUT_SCRIPT,
                     );

@@ -85,6 +85,17 @@ fn access(place: &Place, service: &Value, container: &Container) -> Access {
     })
 }
 
+/// The name that Compose gives the project without `--project-name`.
+fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String {
+    let folder = || {
+        let path = std::path::absolute(&text.path).ok()?;
+        let name = path.parent()?.file_name()?.to_string_lossy().to_lowercase();
+        Some(name.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it), ""))
+    };
+    let named = lookup(known, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));
+    named.or_else(folder).unwrap_or_default()
+}
+
 impl Reader<'_> {
     pub(super) fn compose(
         &mut self,
@@ -97,7 +108,7 @@ impl Reader<'_> {
         } else {
             Vec::new()
         };
-        let mut members = Vec::new();
+        let (project, mut members) = (project(text, keys, &known), Vec::new());
         for (name, service) in keys["services"].as_object().into_iter().flatten() {
             let (mut service, mut unset) = (service.clone(), Vec::new());
             interpolate(&mut service, &known, &mut unset);
@@ -105,6 +116,12 @@ impl Reader<'_> {
                 let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
                 unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
                 self.note_unset(&place, unset);
+                // Compose names the container, in its first version with underscores.
+                let generated = ["-", "_"].map(|gap| [&project, name, "1"].join(gap));
+                let used = generated.into_iter().find(|it| service.to_string().contains(it));
+                if service["container_name"].is_null() {
+                    service["container_name"] = used.into();
+                }
                 members.extend(self.service(text, place.line, name, &service, &known)?);
             }
         }

@@ -33,6 +33,7 @@ fn a_script_is_followed_as_far_as_reading_tells() {
         ("cat <<END\netcd --name no\nEND\nsudo -u etcd etcd --name a", "cluster a\n"),
         ("N=a\nif true; then N=b; fi\netcd --name $N", "e:3: name depends on `$N`"),
         ("[ -d /d ] && etcd --name old\netcd --name a", "Starts e:1: This script decides"),
+        ("etcd --name a --initial-cluster $(peers)", "Bootstrap e:1: A script works out"),
         ("etcd --name a $MORE", "Everything e:1: The flags in $MORE"),
         (
             "ETCD_VERSION=v3.6.1\ndocker run -d -e ETCD_NAME=a -v /srv:/d etcd:$ETCD_VERSION etcd --data-dir /d",
@@ -123,4 +124,18 @@ fn a_launcher_must_let_etcd_write_and_be_reached() {
         assert!(printed.contains("\ncluster ") && !printed.contains("fatal=true"), "{printed}");
     }
     assert_has(&read(&unit("TasksMax=1\nType=notify")), &["not simulated: TasksMax."]);
+}
+
+#[test]
+fn the_name_that_compose_generates_for_a_container_resolves() {
+    let resolves = |head, name| {
+        let text = format!(
+            "{head}services:\n  db:\n    image: etcd\n    \
+             command: etcd --name a --initial-advertise-peer-urls http://{name}:2380\n"
+        );
+        of_files(1, &[("e", &text)]).contains(&format!("resolve {name} "))
+    };
+    // The file is in the folder `host`.
+    assert!(resolves("", "host-db-1") && resolves("name: shop\n", "shop-db-1"));
+    assert!(!resolves("", "shop-db-1") && !resolves("name: shop\n", "host-db-1"));
 }

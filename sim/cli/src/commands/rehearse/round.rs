@@ -217,7 +217,11 @@ impl<'a> Round<'a> {
         let is_open = guesses.iter().any(|guess| {
             matches!(
                 guess.topic,
-                Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts
+                Topic::Everything
+                    | Topic::Starts
+                    | Topic::EmptyDisk
+                    | Topic::Bootstrap
+                    | Topic::Scripts
             )
         });
         match self.worst(step) {

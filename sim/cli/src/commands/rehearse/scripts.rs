@@ -43,6 +43,8 @@ fn is_lack(line: &str) -> bool {
         "invalid user",
     ]) || line.contains("no such file")
         && has(&["/etc", "/home", "/opt", "/root", "/usr", "cannot move", "cannot create"])
+// A real host has more certificates than those that etcd's settings name.
+|| has(&[".crt", ".key", ".pem"]) && has(&["cannot read", "not readable", "not found", "not exist", "missing"])
 }
 
 impl Scripts {
@@ -72,6 +74,8 @@ impl Scripts {
         };
         let unserved = commands()
             .find(|it| it.has_failed && UNSERVED.contains(&program(it)) || is_stand_in(it));
+        let refused = commands().find(|it| it.has_failed && it.error.contains("in the sandbox"));
+        let quote = |it: &ScriptCommand| format!("`{}`", it.line);
         let began = history
             .apps
             .iter()
@@ -85,9 +89,10 @@ impl Scripts {
             failed: restore.filter(|it| it.has_failed).or(last).cloned(),
             restore: restore.cloned(),
             has_failed: failed_app.is_some(),
-            lack: printed
-                .map(|line| format!("\"{}\"", cut(line, 200)))
-                .or(unserved.map(|it| format!("`{}`", it.line))),
+            lack: refused
+                .map(quote)
+                .or(printed.map(|line| format!("\"{}\"", cut(line, 200))))
+                .or(unserved.map(quote)),
             is_bumped: restored.map(|restored| restored.bumped > 0),
         }
     }

@@ -100,7 +100,9 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
         _ => CompatVersion::V3_7,
     });
     let is_ours = |flag: &str| TABLE.iter().any(|it| it.name == flag);
-    match keys.iter().find(|key| key.path.eq_ignore_ascii_case(&setting.name)).map(|it| it.effect) {
+    // Go prefers the field whose case matches too.
+    let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
+    match alike.min_by_key(|key| key.path != setting.name).map(|it| it.effect) {
         // An older patch may lack it.
         Some(Effect::Sets(flag)) => !is_ours(flag) || has(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,

@@ -125,6 +125,7 @@ impl Step {
                 AdvertisedUrls | SlowDisk | Partition | Quota | Defragmentation | Settings
             ),
             Topic::EmptyDisk => matches!(self, DiskLoss | Replacement | SecondCluster),
+            Topic::Bootstrap => self == FirstStart || self.hangs_on(Topic::EmptyDisk),
             Topic::Certificates => matches!(self, FirstStart | AdvertisedUrls | Expiry),
             Topic::Scripts => self == Runbook,
             Topic::Clients => self == AdvertisedUrls,

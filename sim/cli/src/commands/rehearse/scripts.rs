@@ -35,16 +35,20 @@ fn program(command: &ScriptCommand) -> &str {
 fn is_lack(line: &str) -> bool {
     let line = line.to_lowercase();
     let has = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
-    has(&[
-        "command not found",
-        ": not found",
-        "read-only file system",
-        "in the sandbox",
-        "invalid user",
-    ]) || line.contains("no such file")
-        && has(&["/etc", "/home", "/opt", "/root", "/usr", "cannot move", "cannot create"])
-// A real host has more certificates than those that etcd's settings name.
-|| has(&[".crt", ".key", ".pem"]) && has(&["cannot read", "not readable", "not found", "not exist", "missing"])
+    let lacks_file = line.contains("no such file")
+        && has(&["/etc", "/home", "/opt", "/root", "/usr", "cannot move", "cannot create"]);
+    // A real host has more certificates than those that etcd's settings name.
+    let lacks_certificate = has(&[".crt", ".key", ".pem"])
+        && has(&["cannot read", "not readable", "not found", "not exist", "missing"]);
+    lacks_file
+        || lacks_certificate
+        || has(&[
+            "command not found",
+            ": not found",
+            "read-only file system",
+            "in the sandbox",
+            "invalid user",
+        ])
 }
 
 impl Scripts {

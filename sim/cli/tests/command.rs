@@ -38,6 +38,7 @@ mod wording;
 mod worlds;
 
 use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -54,6 +55,14 @@ impl Workdir {
         let _ = std::fs::remove_dir_all(&folder);
         std::fs::create_dir_all(&folder).expect("temporary folders can be made");
         Workdir(folder)
+    }
+
+    fn executable(&self, name: &str, script: &str) -> PathBuf {
+        let path = self.0.join(name);
+        std::fs::write(&path, script).expect("the folder is ours");
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755))
+            .expect("the file is ours");
+        path
     }
 
     fn detsim(&self, arguments: &[&str]) -> Command {

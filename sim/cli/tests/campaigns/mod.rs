@@ -141,9 +141,7 @@ fn a_step_of_an_interrupted_rehearsal_is_undecided_though_its_runs_have_passed()
 #[test]
 fn a_signal_also_ends_the_programs_that_a_command_waits_for() {
     let workdir = workdir("descendants");
-    let server = workdir.0.join("slow");
-    fs::write(&server, "#!/bin/sh\nsleep 600 &\necho $! >pid\nwait\n").unwrap();
-    fs::set_permissions(&server, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    workdir.executable("slow", "#!/bin/sh\nsleep 600 &\necho $! >pid\nwait\n");
     let mut child = spawn(&workdir, "run good --world process --server etcd=./slow");
     assert!(eventually(|| read(&workdir, "pid").ends_with('\n')));
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();

@@ -298,17 +298,21 @@ fn a_step_that_hangs_on_a_missing_file_is_undecided_and_names_it() {
 #[ignore = "needs etcd: .ci/full rehearsals"]
 fn what_a_script_computes_or_only_a_real_host_has_is_undecided() {
     let workdir = Workdir::new("rehearse-unknown");
-    write(&workdir, "start", "etcd --name a --data-dir /d --initial-cluster $(peers)\n");
-    Done::of(&workdir, "rehearse start --server etcd=3.6 --only first-start")
-        .assert(6, &["undecided first-start"]);
+    let start = "etcd --name a --data-dir /d --initial-cluster $(peers)";
+    // No initial cluster would make the second one start.
+    for (flag, code, row) in
+        [("", 6, "undecided first-start"), ("--heartbeat-interval 900", 4, "failed    first-start")]
+    {
+        write(&workdir, "start", format!("{start} {flag}\n"));
+        Done::of(&workdir, "rehearse start --server etcd=3.6 --only first-start")
+            .assert(code, &[row]);
+    }
     write(&workdir, "e.service", "[Service]\nExecStart=/bin/etcd --data-dir /d\n");
     for (script, lack) in [
         ("echo Cannot read /etc/pki/client.crt; exit 1", "lacks: \"Cannot read"),
         ("kubectl get pods; kubectl exec etcd", "lacks: `kubectl exec etcd`"),
     ] {
-        write(&workdir, "restore", format!("#!/bin/bash\n{script}\n"));
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(workdir.0.join("restore"), mode).unwrap();
+        workdir.executable("restore", &format!("#!/bin/bash\n{script}\n"));
         let line = "rehearse e.service --server etcd=3.6 --only runbook --restore-script restore";
         Done::of(&workdir, line).assert(6, &["undecided runbook", lack]);
     }

@@ -1,7 +1,5 @@
 //! Tests of scripts that run on the hosts of members.
 
-use std::os::unix::fs::PermissionsExt;
-
 use super::rehearsals::detcd;
 use super::{Workdir, text};
 
@@ -25,9 +23,7 @@ impl Runbook {
     }
 
     fn script(&self, name: &str, script: &str) {
-        let path = self.0.0.join(name);
-        std::fs::write(&path, format!("#!/bin/bash\nset -eu\n{script}\n")).unwrap();
-        std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)).unwrap();
+        self.0.executable(name, &format!("#!/bin/bash\nset -eu\n{script}\n"));
     }
 
     /// Runs a command line, and requires its exit code and a part of its output, which it returns.

@@ -97,10 +97,7 @@ fn fresh_processes_repeat_a_run_in_its_world() {
 #[test]
 fn a_plan_starts_no_program_but_a_server() {
     let workdir = Workdir::new("foreign-plan");
-    let program = workdir.0.join("program");
-    std::fs::write(&program, "#!/bin/sh\n: >started\n").unwrap();
-    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(&program, executable).unwrap();
+    let program = workdir.executable("program", "#!/bin/sh\n: >started\n");
     let header = format!("# World: process\n# Server: etcd 0 path={}\n", program.display());
     std::fs::write(workdir.0.join("foreign.plan"), header + "seed 1\n" + SCENARIO).unwrap();
     assert_prints(&workdir, "replay foreign.plan", "the plan needs etcd 0: name its binary");

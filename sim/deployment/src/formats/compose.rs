@@ -89,7 +89,11 @@ fn access(place: &Place, service: &Value, container: &Container) -> Access {
 fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String {
     let folder = || {
         let path = std::path::absolute(&text.path).ok()?;
-        let name = path.parent()?.file_name()?.to_string_lossy().to_lowercase();
+        let mut folder = path.parent()?.to_owned();
+        if folder.ends_with("..") {
+            folder = folder.canonicalize().ok()?;
+        }
+        let name = folder.file_name()?.to_string_lossy().to_lowercase();
         Some(name.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it), ""))
     };
     let named = lookup(known, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));

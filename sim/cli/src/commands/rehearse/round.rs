@@ -214,15 +214,10 @@ impl<'a> Round<'a> {
             self.subject.deployment.guesses.iter().filter(|guess| step.hangs_on(guess.topic)),
         );
         // The other guesses assume the best, so a failure stands in spite of them.
-        let is_open = guesses.iter().any(|guess| {
-            matches!(
-                guess.topic,
-                Topic::Everything
-                    | Topic::Starts
-                    | Topic::EmptyDisk
-                    | Topic::Bootstrap
-                    | Topic::Scripts
-            )
+        let is_open = guesses.iter().any(|guess| match guess.topic {
+            Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
+            Topic::Bootstrap => step != Step::FirstStart,
+            _ => false,
         });
         match self.worst(step) {
             Some(run) => self.judge_run(step, run, is_open, &mut judged),

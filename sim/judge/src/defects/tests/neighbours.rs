@@ -156,6 +156,15 @@ fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
         script(7, 10 * S + S / 2, 11 * S - 1),
     ];
     only_first("overtaken-renewal", ("3.7.5", "leases"), scripts);
+    // Without a checkpoint of its lease, only a stall of the leader holds the renewal up.
+    let stalled = |member| {
+        let mut script = script(8, 8 * S, 10 * S);
+        script.nemesis_event(8 * S, member, &[begins(0, FaultKind::Stall, member)]);
+        script.nemesis_event(10 * S, member, &[ends(0)]);
+        script.internals.raft = vec![leads(0, 0, 1)];
+        script
+    };
+    only_first("overtaken-renewal", ("3.7.5", "leases"), [stalled(0), stalled(1)]);
 }
 
 #[test]

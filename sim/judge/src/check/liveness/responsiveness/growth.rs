@@ -63,13 +63,20 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
 fn may_change_urls(history: &History, op: OpId) -> bool {
     let (earlier, rest) = history.operations.split_at(op.0 as usize);
     let Call::MemberUpdate { id, peer_urls } = &rest[0].call else { return false };
-    let known = earlier.iter().filter_map(|it| match (&it.call, it.reply().map(|it| &it.body)) {
-        (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
-        (_, Some(Body::Members { members, .. })) => {
-            members.iter().find(|it| it.id == *id).map(|it| &it.peer_urls)
+    let mut is_confirmed = false;
+    for operation in earlier {
+        let urls = match (&operation.call, operation.reply().map(|it| &it.body)) {
+            (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
+            (_, Some(Body::Members { members, .. })) => {
+                members.iter().find(|it| it.id == *id).map(|it| &it.peer_urls)
+            }
+            _ => None,
+        };
+        if urls.is_some_and(|urls| urls != peer_urls) {
+            return true;
         }
-        _ => None,
-    });
-    let known = Vec::from_iter(known);
-    known.is_empty() || known.iter().any(|it| *it != peer_urls)
+        // An update without a reply may have had no effect.
+        is_confirmed |= urls.is_some() && operation.reply().is_some();
+    }
+    !is_confirmed
 }

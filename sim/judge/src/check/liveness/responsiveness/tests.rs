@@ -2,7 +2,7 @@
 
 use detsim_record::samples::indices;
 use detsim_record::{
-    Blob, Call, DeleteRange, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId,
+    Blob, Body, Call, DeleteRange, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId,
     RaftEvent, RaftFact, RaftRole, RaftState, Ready, Txn, TxnOp,
 };
 
@@ -300,12 +300,22 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
 
 #[test]
 fn only_a_recent_change_of_peer_urls_excuses_a_refused_member_add() {
-    for (url, at, is_found) in [("b", 49_000, false), ("a", 49_000, true), ("b", 20_000, true)] {
+    for (url, at, is_answered, is_found) in [
+        ("b", 49_000, true, false),
+        ("a", 49_000, true, true),
+        ("a", 49_000, false, false),
+        ("b", 20_000, true, true),
+    ] {
         let mut script = led();
         for (url, at) in [("a", 10_000), (url, at)] {
             let update = Call::MemberUpdate { id: 2, peer_urls: vec![url.to_owned()] };
             let op = script.invoke_at(0, at * 1_000, update);
-            script.unknown(op, at * 1_000 + 10);
+            if is_answered {
+                let body = Body::Members { added: None, members: Vec::new() };
+                script.answer(op, at * 1_000 + 10, 1, body);
+            } else {
+                script.unknown(op, at * 1_000 + 10);
+            }
         }
         let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
         let op = script.invoke_at(0, 50_000_000, add);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    App, Body, Call, CheckReport, Exemption, External, History, Internals, MemberIndex, Moment,
-    Operation, Outcome, QuietPeriod, Rule, Time, Unknown, Waiver,
+    App, Body, Call, CheckReport, Command, ConcurrencyCall, Exemption, External, History,
+    Internals, MemberIndex, Moment, Operation, Outcome, QuietPeriod, Rule, Time, Unknown, Waiver,
 };
 
 use super::space::{self, SpaceEstimate};
@@ -24,6 +24,7 @@ use crate::check::support::completion::{
     Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
     is_no_space_error, is_timeout,
 };
+use crate::check::support::concurrency::requested;
 use crate::check::support::describe;
 use crate::check::support::errors::{Meaning, error_of, is_auth_error, may_lack_token, meaning};
 use crate::model::{Model, Refusal};
@@ -44,6 +45,7 @@ pub(super) fn check(
             recovered(operation, health).and_then(|it| Some((it, service.failure(operation)?.1)));
         let waiver = match recovered {
             Some((_, waiver)) => waiver,
+            None if service.is_compacted_observer(operation, reason) => continue,
             None if is_failure(operation, reason, health) => service.cause(operation, reason),
             None => continue,
         };
@@ -222,6 +224,27 @@ impl<'a> Service<'a> {
             .or_else(|| health.overtaken_proposal(operation))
             .or_else(|| health.stream_limit(operation).filter(|_| meaning == Meaning::Connection))
             .or_else(|| self.unreached(operation).filter(|_| meaning == Meaning::Connection))
+    }
+
+    /// Whether `Observe` has ended because the watch behind it was compacted. etcd then ends the
+    /// stream without an error. That watch begins at the newest revision.
+    fn is_compacted_observer(&self, operation: &Operation, text: &str) -> bool {
+        let is_observer = matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }));
+        if !is_observer || text != "the stream ended without an answer" {
+            return false;
+        }
+        let all = self.history.operations.iter();
+        let earlier = all.clone().filter(|it| it.precedes(operation));
+        let floor = earlier.filter_map(Operation::reply).map(|it| it.header.revision).max();
+        let overtakes =
+            |call: &Call| matches!(*call, Call::Compact { revision, .. } if floor < Some(revision));
+        let mut sent = all
+            .filter(|it| !operation.precedes(it) && !matches!(it.outcome, Some(Outcome::Fail(_))));
+        // Only the log shows automatic compactions. An inferred one will do.
+        let log = self.health.internals.iter().flat_map(|it| &it.committed);
+        let mut automatic = log.filter(|it| it.op.is_none() && it.at <= operation.completed);
+        sent.any(|it| overtakes(&it.call))
+            || automatic.any(|it| matches!(&it.command, Command::Client(call) if overtakes(call)))
     }
 
     /// Whether a lease's last acknowledged TTL had some time left.

@@ -1,8 +1,11 @@
 //! Tests of the recovery checker, on clusters that do and do not recover.
 
-use detsim_record::{Alarm, AlarmEntry, Applied, Body, Call, Command, Committed, Severity};
+use detsim_record::{
+    Alarm, AlarmEntry, Applied, Blob, Body, Call, Command, Committed, ConcurrencyCall, Severity,
+};
 
 use super::*;
+use crate::check::liveness::responsiveness;
 use crate::check::script::{Script, get, put, us};
 use crate::check::support::completion::{NO_SPACE, TOO_LARGE};
 
@@ -281,4 +284,31 @@ fn survivors_catch_up() {
     let late = Committed { at: us(3_500), index: 2, ..script.internals.committed[0].clone() };
     script.internals.committed.push(late);
     assert_eq!(rules(&script), Vec::<String>::new());
+}
+
+#[test]
+fn only_a_compaction_beyond_its_first_revision_ends_an_observer() {
+    const ENDED: &str = "the stream ended without an answer";
+    for (revision, at, text, is_found) in [
+        (6, 1_100, ENDED, false),
+        (5, 1_100, ENDED, true),
+        (6, 1_300, ENDED, true),
+        (6, 1_100, "etcdserver: no leader", true),
+    ] {
+        for is_automatic in [false, true] {
+            let mut script = responsiveness::tests::led();
+            script.internals.is_inferred = true;
+            script.put(1, 2, "a", "1", 5);
+            let observe = ConcurrencyCall::Observe { name: Blob::default() };
+            let op = script.invoke(10_000_000, Call::Concurrency(Box::new(observe)));
+            let (compact, at) = (Call::Compact { revision, physical: false }, at * 10_000);
+            if is_automatic {
+                script.entry(at, Command::Client(compact), None);
+            } else {
+                script.ok(at, at + 1, compact, 6, Body::Compact);
+            }
+            script.fail(op, 12_000_000, text);
+            assert_eq!(!rules(&script).is_empty(), is_found, "{text} with {revision} at {at}");
+        }
+    }
 }

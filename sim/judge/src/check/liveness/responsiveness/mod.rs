@@ -7,7 +7,7 @@
 
 mod growth;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod transfers;
 
 use std::time::Duration;

@@ -29,6 +29,8 @@ done
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 notes=$(awk -v it="$version" '/^## / { within = $2 == it; next } within' CHANGELOG.md)
+# Relative links lead nowhere from the page of a release.
+notes=$(sed -E 's/\[([^]]*)\]\([^:)]*\)/\1/g' <<<"$notes")
 if [ -n "$tag" ]; then
     [ "$tag" = "v$version" ] || fail "the tag is $tag, but Cargo.toml says $version"
     [ -n "$notes" ] || fail "CHANGELOG.md has no section \`## $version\`"

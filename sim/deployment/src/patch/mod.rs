@@ -219,7 +219,7 @@ impl Edit {
             Edit::Insert { place, line, .. } => {
                 format!("{place}: Add `{}`.", line.replace('\n', "` and `"))
             }
-            Edit::KeepData => return None,
+            Edit::KeepData => "Each member: Move the data. No patch does that.".to_owned(),
         })
     }
 }

@@ -334,7 +334,8 @@ fn of_two_keys_that_differ_in_case_the_exact_one_counts() {
 fn neither_a_skipped_step_nor_a_move_of_data_looks_done() {
     let workdir = Workdir::new("rehearse-undone");
     write(&workdir, "e.service", "[Service]\nExecStart=/bin/etcd --data-dir /tmp/d\n");
-    let only = |step| Done::of(&workdir, &format!("rehearse e.service --server etcd=3.6 --only {step}"));
+    let only =
+        |step| Done::of(&workdir, &format!("rehearse e.service --server etcd=3.6 --only {step}"));
     only("upgrade").assert(2, &["`upgrade`, which cannot run. Use --upgrade-to"]);
     only("partition").assert(2, &["The cluster has one member."]);
     only("power-loss").assert(1, &["by hand: Each member: Move the data."]);

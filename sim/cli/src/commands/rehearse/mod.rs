@@ -154,10 +154,11 @@ pub fn rehearse(command: &Rehearse) -> Result<Rehearsed, Usage> {
     let choice = choice(command, &deployment)?;
     (subject.servers, subject.backup) = (choice.servers(), backup.as_ref());
     for step in Step::ALL.iter().filter(|it| command.only.iter().any(|name| name == it.name())) {
-if let Some(why) = subject.why_skipped(*step) {
-return Err(Usage(format!("--only names `{}`, which cannot run. {why}", step.name())));
-}}
-command.campaign.format().say(&cluster.text());
+        if let Some(why) = subject.why_skipped(*step) {
+            return Err(Usage(format!("--only names `{}`, which cannot run. {why}", step.name())));
+        }
+    }
+    command.campaign.format().say(&cluster.text());
     let mut result = rounds(command, subject, &choice, &campaign)?;
     result.report.cluster = cluster;
     Ok(publish(command, &campaign, result))

@@ -95,7 +95,8 @@ pub fn suite(name: &str, cases: &[Case<'_>], tally: &Tally) -> String {
     );
     text.push_str(&properties(None, tally));
     for Case { class, name, state } in cases {
-        let (class, name) = (attribute(class), attribute(name));
+        let class = attribute(class);
+        let name = attribute(name);
         let _ = write!(text, "    <testcase classname=\"{class}\" name=\"{name}\"");
         let _ = match state {
             CaseResult::Passed => writeln!(text, "/>"),

@@ -70,7 +70,8 @@ impl Totals {
         if self.0.is_empty() {
             return String::new();
         }
-        let (idle, rules) = (self.idle(), self.0.len());
+        let idle = self.idle();
+        let rules = self.0.len();
         let mut text = format!("{} of {rules} rules checked something\n", rules - idle.len());
         let mut by_checker: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (checker, rule) in idle.into_iter().filter_map(|rule| rule.split_once('/')) {

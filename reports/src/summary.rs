@@ -177,7 +177,8 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     let goals = detsim_results::run_summary::app_goals(runs);
     if !goals.is_empty() {
         let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
-        let (reached, all) = (goals.len() - never.len(), goals.len());
+        let reached = goals.len() - never.len();
+        let all = goals.len();
         table.note(format!("{reached} of {all} coverage goals of the applications reached"));
         never.iter().for_each(|goal| table.note(format!("never: {goal}")));
     }
@@ -263,7 +264,8 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         let mut named = BTreeSet::new();
         for run in &group.runs {
             for other in run.also.iter().filter(|it| named.insert(*it)) {
-                let (scenario, seed) = (&run.scenario, run.seed_label());
+                let scenario = &run.scenario;
+                let seed = run.seed_label();
                 let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
             }
         }
@@ -282,7 +284,8 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
 /// Where the files of a run's real servers are, if it has a page in `folder`.
 pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
     let page = run.page.as_ref().filter(|_| run.has_server_logs)?;
-    let (servers, files) = (run.servers.join(" and "), detsim_record::members_folder(page));
+    let servers = run.servers.join(" and ");
+    let files = detsim_record::members_folder(page);
     // A deterministic run can make its data directories again, and keeps none.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
     Some(format!("{what} of {servers}: {folder}/{files}"))

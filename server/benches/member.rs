@@ -122,7 +122,8 @@ impl Cluster {
         });
         let id = RequestId(self.next_request);
         self.next_request += 1;
-        let (request, options) = (Box::new(request), CallOptions::default());
+        let request = Box::new(request);
+        let options = CallOptions::default();
         self.nodes[index].0.submit(Input::Request { id, request, options });
         self.settle();
     }

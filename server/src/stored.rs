@@ -292,9 +292,12 @@ fn shifted(checksum: u32, bytes: u32) -> u32 {
     /// x^(8 * digit * 256^place), by place and digit. Polynomials are bit-reflected, so 1 is bit 31
     /// and x^8 is bit 23.
     static POWERS: [[u32; 256]; 4] = {
-        let (mut powers, mut unit, mut at) = ([[1 << 31; 256]; 4], 1 << 23, 0);
+        let mut powers = [[1 << 31; 256]; 4];
+        let mut unit = 1 << 23;
+        let mut at = 0;
         while at < 4 * 256 {
-            let (place, digit) = (at / 256, at % 256);
+            let place = at / 256;
+            let digit = at % 256;
             match product(powers[place][digit], unit) {
                 next if digit == 255 => unit = next,
                 next => powers[place][digit + 1] = next,
@@ -309,7 +312,8 @@ fn shifted(checksum: u32, bytes: u32) -> u32 {
 
 /// The product of two polynomials modulo Castagnoli's.
 const fn product(left: u32, mut right: u32) -> u32 {
-    let (mut sum, mut bit) = (0, u32::BITS);
+    let mut sum = 0;
+    let mut bit = u32::BITS;
     while bit > 0 {
         bit -= 1;
         sum ^= right * (left >> bit & 1);

@@ -86,7 +86,8 @@ fn main() {
         }
     }
     for (index, phase) in ["save", "restore", "start"].iter().enumerate() {
-        let (ours, theirs) = (median(&ours[index]), median(&theirs[index]));
+        let ours = median(&ours[index]);
+        let theirs = median(&theirs[index]);
         println!("{phase:8} detcd {}   etcd {}", shown(ours, size), shown(theirs, size));
     }
     fs::remove_dir_all(&work).expect("what was made here");
@@ -112,7 +113,8 @@ fn make(work: &Path, bytes: u64) {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::new(work));
     let mut bolt = Bolt::open_or_create(disk, "source/db", BoltOptions::ETCD).expect("a file");
     schema::initialize(&mut bolt).expect("buckets");
-    let (mut revision, mut noise) = (1_u64, 0x9E37_79B9_7F4A_7C15_u64);
+    let mut revision = 1_u64;
+    let mut noise = 0x9E37_79B9_7F4A_7C15_u64;
     while bolt.size_bytes() < bytes {
         let rows = (0..ROWS_PER_COMMIT).map(|_| {
             revision += 1;

@@ -28,9 +28,12 @@ fn main() {
     let porcheck = PathBuf::from(printed(Command::new(build)));
     let logs = PathBuf::from(printed(Command::new(&porcheck).arg("-logs")));
     let pages = std::env::temp_dir().join(format!("detsim-histories-{}", std::process::id()));
-    let (mut ours_all, mut theirs_all, mut slowest) = (Duration::ZERO, Duration::ZERO, 0.0_f64);
+    let mut ours_all = Duration::ZERO;
+    let mut theirs_all = Duration::ZERO;
+    let mut slowest = 0.0_f64;
     for path in ["jepsen", "kv"].iter().flat_map(|kind| files(&logs.join(kind))) {
-        let (mut ours, mut theirs) = (Duration::MAX, Duration::MAX);
+        let mut ours = Duration::MAX;
+        let mut theirs = Duration::MAX;
         for _ in 0..rounds {
             let check = ["check", "--out"].map(Path::new);
             ours = ours.min(took(Command::new(&detsim).args(check).arg(&pages).arg(&path)));

@@ -261,7 +261,8 @@ fn our_files_grow_as_bbolts_do() {
         theirs.bbolt_writes(false, &transactions);
         theirs.expected = ours.expected.clone();
         // The format does not specify which free pages are used, so sizes may differ slightly.
-        let (size, expected) = (ours.bbolt_reads(DB), theirs.bbolt_reads(DB));
+        let size = ours.bbolt_reads(DB);
+        let expected = theirs.bbolt_reads(DB);
         assert!(size.abs_diff(expected) * 20 <= expected, "{size} bytes and {expected}");
     }
     ours.end();

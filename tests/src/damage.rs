@@ -48,7 +48,8 @@ fn start(disk: &MemoryDisk) -> Result<Driven, Refusal> {
 }
 
 fn put(member: &mut Driven, key: &str, value: impl Into<Bytes>) {
-    let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), value.into());
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let value = value.into();
     member.ask(Request::Put(pb::PutRequest { key, value, ..Default::default() })).unwrap();
 }
 
@@ -337,7 +338,8 @@ fn a_flipped_bit_of_a_database_is_refused_or_changes_one_row_at_most() {
 }
 
 fn assert_one_pair_differs(before: &Content, after: &Content, key: &Bytes) {
-    let (mut before, mut after) = (before.clone(), after.clone());
+    let mut before = before.clone();
+    let mut after = after.clone();
     assert_ne!(before.pairs.remove(key), after.pairs.remove(key));
     assert_eq!(before, after);
 }

@@ -146,7 +146,8 @@ impl Driven {
     }
 
     pub(crate) fn ask(&mut self, request: Request) -> Result<Response, Refusal> {
-        let (id, options) = (RequestId(self.now), CallOptions::default());
+        let id = RequestId(self.now);
+        let options = CallOptions::default();
         let request = Box::new(request);
         self.node.submit(Input::Request { id, request, options });
         self.settle(|driven| driven.client.0.is_some())?;

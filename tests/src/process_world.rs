@@ -160,7 +160,8 @@ fn three_members_serve_watches_and_survive_the_loss_of_one() {
     let mut cluster = Cluster::new(3);
     cluster.start(0..3);
     let leader = cluster.world.status(MemberIndex(0)).leader.unwrap();
-    let (one, other) = ((leader.0 + 1) % 3, (leader.0 + 2) % 3);
+    let one = (leader.0 + 1) % 3;
+    let other = (leader.0 + 2) % 3;
     let watch = Watch { key: Blob::text("k"), request_progress_ms: 100, ..Watch::default() };
     let op = cluster.invoke(one, &Call::Watch(watch), Duration::from_secs(10));
     cluster.until(|cluster| cluster.watched.iter().any(|message| message.created));
@@ -210,7 +211,8 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
     let rest = [1, 2].map(|ahead| MemberIndex((leader.0 + ahead) % 3));
     for member in rest {
         for (from, to) in [(leader, member), (member, leader)] {
-            let (from, to) = (End::Member(from), End::Member(to));
+            let from = End::Member(from);
+            let to = End::Member(to);
             let cut = NetworkFault::Cut { from, to, class: MessageClass::All };
             cluster.world.inject(Fault::Network(cut)).unwrap();
         }

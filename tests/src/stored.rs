@@ -66,7 +66,9 @@ impl Run {
         engine.create(&folder.disk(), PATH).unwrap();
         let database = engine.open(&folder.disk(), PATH).unwrap();
         let config = LessorConfig { ttl_seconds_min: 1, retry: Duration::ZERO, checkpoint: false };
-        let (store, twin, lessor) = (Store::new(), Store::new(), Lessor::new(config));
+        let store = Store::new();
+        let twin = Store::new();
+        let lessor = Lessor::new(config);
         let random = ChaCha8Rng::seed_from_u64(page_bytes.into());
         let mut run = Run { folder, engine, database, store, twin, lessor, random, archiving };
         run.load();
@@ -88,7 +90,8 @@ impl Run {
     fn put(&mut self, key: u32, len: u32) {
         let mut value = vec![0; len as usize];
         self.random.fill_bytes(&mut value);
-        let (key, value) = (format!("k{key}").into(), Bytes::from(value));
+        let key = format!("k{key}").into();
+        let value = Bytes::from(value);
         let put = pb::PutRequest { key, value, prev_kv: true, ..Default::default() };
         assert_eq!(self.store.put(&put, &mut self.lessor), self.twin.put(&put, &mut self.lessor));
     }
@@ -182,7 +185,8 @@ fn values_follow_their_rows_through_compactions_defragmentations_and_loads() {
 fn a_view_keeps_the_pages_of_compacted_values_until_it_is_dropped() {
     let mut run = Run::new("view", 4_096);
     run.write(100);
-    let (view, expected) = (run.store.view(), list(&run.twin.view()));
+    let view = run.store.view();
+    let expected = list(&run.twin.view());
     let churn = |run: &mut Run| {
         let before = run.database.size().total_bytes;
         for _ in 0..10 {

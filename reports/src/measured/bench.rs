@@ -61,7 +61,8 @@ impl Comparison {
         let is_missing =
             |it: &&Figure| now.estimate(it.key).is_none() && then.estimate(it.key).is_some();
         let missing = COMPARED.iter().filter(is_missing).map(|it| it.name.to_owned()).collect();
-        let (zones_now, mut in_zones) = (now.by_zone(), Vec::new());
+        let zones_now = now.by_zone();
+        let mut in_zones = Vec::new();
         for (zone, then) in then.by_zone() {
             let Some(now) = zones_now.get(zone).filter(|_| zones_now.len() > 1) else { continue };
             let named = |change: Change| {
@@ -492,7 +493,8 @@ mod tests {
         };
         let verdicts =
             [(1_001, 10), (1_030, 10), (500, 10), (1_100, 10), (2_000, 1), (1_000, 0)].map(verdict);
-        let (unmet, undecided) = (Some(Verdict::Unmet), Some(Verdict::Undecided));
+        let unmet = Some(Verdict::Unmet);
+        let undecided = Some(Verdict::Undecided);
         assert_eq!(verdicts, [None, None, None, unmet, undecided, undecided]);
         assert_eq!(Comparison::of(then, &subject(1_001, 10)).conclusion(), "No difference shown.");
         assert!(read_baseline("{}").unwrap_err().contains("--json"));

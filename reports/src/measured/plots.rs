@@ -25,8 +25,8 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let Some((least, most)) = answered().min().zip(answered().max()) else {
         return Markup::default();
     };
-    let (scale, never) =
-        (Scale::up_to_mark(least, most), all().any(|it| it == NEVER).then_some(NEVER));
+    let scale = Scale::up_to_mark(least, most);
+    let never = all().any(|it| it == NEVER).then_some(NEVER);
     let height = |it: u64| if it == NEVER { 0.88 } else { 0.76 * scale.position(it) };
     let y_labels = never
         .into_iter()
@@ -106,7 +106,8 @@ fn steps(subject: &Subject) -> Vec<Interval> {
             Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
                 .map_or(0.0, |it| it.median)
         };
-        let (p50, p99) = (median(|it| it.p50 as f64) as u64, median(|it| it.p99 as f64) as u64);
+        let p50 = median(|it| it.p50 as f64) as u64;
+        let p99 = median(|it| it.p99 as f64) as u64;
         Interval {
             at: 0,
             offered: median(|it| it.offered),

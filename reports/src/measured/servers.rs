@@ -120,7 +120,8 @@ impl Load {
     }
 
     fn figure(&self, server: usize, metric: &Metric) -> String {
-        let (Estimate { median, interval, .. }, digits) = (self.estimate(server, metric), metric.2);
+        let Estimate { median, interval, .. } = self.estimate(server, metric);
+        let digits = metric.2;
         let reach = 100.0 * (median - interval.0).max(interval.1 - median) / median;
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }
@@ -188,7 +189,8 @@ impl Report {
 
     /// A table for a terminal.
     pub fn text(&self) -> String {
-        let (mut table, ratios) = (detailed(), self.ratios());
+        let mut table = detailed();
+        let ratios = self.ratios();
         for (index, load) in self.loads.iter().enumerate() {
             table.heading(load.title());
             self.add_rows(&mut table, index, &ratios);
@@ -201,8 +203,8 @@ impl Report {
         let of_load = |load: &Load| {
             let of_server = |(server, name): (usize, &String)| {
                 let figure = |metric: &Metric| {
-                    let (Estimate { median, interval, .. }, rounds) =
-                        (load.estimate(server, metric), load.samples(server, metric));
+                    let Estimate { median, interval, .. } = load.estimate(server, metric);
+                    let rounds = load.samples(server, metric);
                     (
                         metric.1.to_owned(),
                         json!({"median": median, "interval": interval, "rounds": rounds}),
@@ -260,7 +262,8 @@ impl Report {
 
     /// The page: a summary, then for each load all its figures and percentile curves.
     pub fn page(&self, command: &str) -> String {
-        let (title, ratios) = ("detsim bench process", self.ratios());
+        let title = "detsim bench process";
+        let ratios = self.ratios();
         let section = |(index, load): (usize, &Load)| {
             let mut rows = detailed();
             self.add_rows(&mut rows, index, &ratios);

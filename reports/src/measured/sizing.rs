@@ -129,7 +129,8 @@ fn show_outage(nanos: f64) -> String {
 impl Setting {
     /// A description for display.
     pub fn describe(self) -> String {
-        let (election, heartbeat) = (show_time(self.election), show_time(self.heartbeat));
+        let election = show_time(self.election);
+        let heartbeat = show_time(self.heartbeat);
         format!("election timeout {election}, heartbeats every {heartbeat}")
     }
 }
@@ -177,8 +178,8 @@ impl Report {
         let Some(limit) = self.tolerated.map(show_time) else { return Vec::new() };
         let mut advice = Vec::new();
         for setting in self.candidates() {
-            let (name, seen) =
-                (self.settings[setting].describe(), describe_elections(&self.subjects[setting]));
+            let name = self.settings[setting].describe();
+            let seen = describe_elections(&self.subjects[setting]);
             match self.is_stable(setting) {
                 Some(false) => advice.push(format!(
                     "Do not use {name}: it had {seen}, which is more than one in {limit}."
@@ -217,8 +218,8 @@ impl Report {
         for (name, show) in outages.chain(costs) {
             let samples = subject.samples(&name);
             let Some(estimate) = Estimate::of(&samples) else { continue };
-            let (max, reach) =
-                (samples.iter().copied().fold(0.0, f64::max), interval(&estimate, &show));
+            let max = samples.iter().copied().fold(0.0, f64::max);
+            let reach = interval(&estimate, &show);
             let reach = if estimate.is_confident { reach } else { "needs 6 runs".to_owned() };
             table.row(cells![name, samples.len() as u64, show(estimate.median), reach, show(max)]);
         }
@@ -302,7 +303,8 @@ mod tests {
             election: Duration::from_millis(ms),
             heartbeat: Duration::from_millis(ms / 10),
         };
-        let (settings, mut subjects) = (vec![setting(500), setting(1_000)], Vec::new());
+        let settings = vec![setting(500), setting(1_000)];
+        let mut subjects = Vec::new();
         for (setting, (elections, minutes)) in settings.iter().zip(observed) {
             let outage = |seed: u64| {
                 (seed < 10).then(|| (setting.election.as_millis() as u64 + seed) as f64 * 1e6)
@@ -345,7 +347,8 @@ mod tests {
 
     #[test]
     fn never_recovering_ranks_worst() {
-        let (text, page) = (report([(0, 1); 2]).text(), report([(0, 1); 2]).page("detsim size"));
+        let text = report([(0, 1); 2]).text();
+        let page = report([(0, 1); 2]).page("detsim size");
         let line = text.lines().find(|it| it.starts_with("write outage")).unwrap();
         assert!(
             Vec::from_iter(line.split_whitespace())

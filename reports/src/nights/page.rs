@@ -18,7 +18,8 @@ const LINES_MAX: usize = 5;
 impl Report<'_> {
     /// The self-contained page. `runs` is the relative path of the page of the night's runs.
     pub fn page(&self, runs: &str) -> String {
-        let (heading, recent) = (self.heading(), self.recent());
+        let heading = self.heading();
+        let recent = self.recent();
         let nights: Vec<&Night> = recent.iter().map(|(night, _)| *night).collect();
         let (tally, limits) = self.tally_and_limits();
         let body = html! {
@@ -99,7 +100,8 @@ impl Report<'_> {
     }
 
     fn history(&self, recent: &[(&Night, Verdict)], nights: &[&Night]) -> Markup {
-        let (text, number) = (Column::text, Column::number);
+        let text = Column::text;
+        let number = Column::number;
         let mut table = Table::new([
             number("night"),
             text("verdict"),
@@ -109,7 +111,8 @@ impl Report<'_> {
             text("build"),
         ]);
         for (night, verdict) in recent.iter().rev() {
-            let (runs, failed) = (night.runs(), night.failed_runs());
+            let runs = night.runs();
+            let failed = night.failed_runs();
             let cost = seconds(night.cpu_ns / runs.max(1), 2);
             table.row(cells![night.number, colour(*verdict), runs, failed, cost, night.build()]);
         }

@@ -99,7 +99,8 @@ impl<'a> Report<'a> {
 
     /// The verdict in one line: `Night 3: red, 1 failure is not acknowledged`.
     pub fn heading(&self) -> String {
-        let (tonight, open) = (self.tonight(), self.open());
+        let tonight = self.tonight();
+        let open = self.open();
         let mut reasons: Vec<String> = match open.iter().filter(|it| it.is_red).count() {
             0 => Vec::new(),
             1 => vec!["1 failure is not acknowledged".to_owned()],
@@ -122,13 +123,15 @@ impl<'a> Report<'a> {
             0 => String::new(),
             _ => format!(" with seeds {}..{}", night.first_seed, night.next_seed.max(1) - 1),
         };
-        let (runs, cpu) = (counted(night.runs(), "runs"), seconds(night.cpu_ns, 0));
+        let runs = counted(night.runs(), "runs");
+        let cpu = seconds(night.cpu_ns, 0);
         format!("{runs}{seeds}, {cpu} s of CPU time, {}", night.build())
     }
 
     /// `ongoing since night 2, in 3 of 40 runs; acknowledged: see our ticket`.
     pub(super) fn status(&self, it: &FailureHistory<'_>) -> String {
-        let (tonight, state) = (self.tonight(), it.state.describe());
+        let tonight = self.tonight();
+        let state = it.state.describe();
         let when = match it.state {
             FailureStatus::New | FailureStatus::Back => state,
             FailureStatus::Ongoing | FailureStatus::Rare => {
@@ -166,7 +169,8 @@ impl<'a> Report<'a> {
 
     pub(super) fn coverage(&self) -> String {
         let night = self.tonight();
-        let (goals, (occurred, outcomes)) = (night.coverage.goals.len(), night.coverage.outcomes);
+        let goals = night.coverage.goals.len();
+        let (occurred, outcomes) = night.coverage.outcomes;
         let reached = night.goals_reached();
         let found = match night.found_defect.as_str() {
             "" => String::new(),
@@ -180,7 +184,9 @@ impl<'a> Report<'a> {
 
     /// The tables to fold, with their titles.
     pub(super) fn details(&self) -> [(&'static str, Table); 2] {
-        let (night, text, number) = (self.tonight(), Column::text, Column::number);
+        let night = self.tonight();
+        let text = Column::text;
+        let number = Column::number;
         let mut tests = Table::new([text("scenario"), number("runs"), number("failed")]);
         for (test, runs) in &night.tests {
             let failures = night.failures.values().filter(|it| it.test == *test);
@@ -197,7 +203,8 @@ impl<'a> Report<'a> {
 
     /// Tonight's tally without what only detsim could change, and lines on all of that kind.
     pub(super) fn tally_and_limits(&self) -> (Tally, Vec<String>) {
-        let (mut tally, mut limits) = (self.tonight().tally.clone(), self.tonight().limits.clone());
+        let mut tally = self.tonight().tally.clone();
+        let mut limits = self.tonight().limits.clone();
         limits.extend(precautions([], &std::mem::take(&mut tally.avoided)));
         let generated = tally.remarks.extract_if(.., |it| it.scenario == GENERATED);
         limits.extend(generated.map(|it| format!("remark: {it}")));
@@ -288,7 +295,8 @@ impl<'a> Report<'a> {
         if format == Format::Plain {
             return format!("\n{}", table.text());
         }
-        let (numbers, failed) = (series(|night| night.number), series(Night::failed_runs));
+        let numbers = series(|night| night.number);
+        let failed = series(Night::failed_runs);
         let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
         format!(
             "\n```mermaid\n%%{{init: {CHART}}}%%\n\
@@ -327,7 +335,8 @@ impl<'a> Report<'a> {
     /// each test without one, the harness, the acknowledgements, and each goal of generated runs.
     pub fn junit(&self) -> String {
         use junit::CaseResult::{Failed, Passed, Skipped};
-        let (night, open) = (self.tonight(), self.open());
+        let night = self.tonight();
+        let open = self.open();
         let case = |class, name, state| Case { class, name, state };
         let mut cases = Vec::new();
         for it in &open {

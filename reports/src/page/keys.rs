@@ -115,7 +115,9 @@ fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
             Command::Client(Call::LeaseRevoke { id }) => format!("lease {id} was revoked"),
             _ => String::new(),
         };
-        let (index, term, op) = (committed.index, committed.term, committed.op);
+        let index = committed.index;
+        let term = committed.term;
+        let op = committed.op;
         let entry = Entry { index, term, op, by };
         entries.entry((committed.cluster, *revision)).or_insert(entry);
     }

@@ -36,7 +36,8 @@ struct OperationSequence {
 pub fn lanes(operations: &[Operation], ended: Time, proving: &BTreeSet<OpId>) -> Lanes {
     let mut clients: BTreeMap<(bool, ClientId), Vec<OperationSequence>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
-        let (from, to) = (operation.invoked, until(operation, ended));
+        let from = operation.invoked;
+        let to = until(operation, ended);
         let is_watch = matches!(operation.call, Call::Watch(_));
         let strands = clients.entry((is_watch, operation.client)).or_default();
         match strands.iter_mut().find(|strand| strand.to <= from) {
@@ -47,7 +48,8 @@ pub fn lanes(operations: &[Operation], ended: Time, proving: &BTreeSet<OpId>) ->
             None => strands.push(OperationSequence { from, to, operations: vec![index] }),
         }
     }
-    let (mut others, mut watches) = (Vec::new(), Vec::new());
+    let mut others = Vec::new();
+    let mut watches = Vec::new();
     for ((is_watch, _), strands) in clients {
         if is_watch { &mut watches } else { &mut others }.extend(strands);
     }

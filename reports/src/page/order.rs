@@ -133,7 +133,8 @@ impl Figure {
             events.push((returned(operation(run, op)), Event::Return, op));
         }
         events.sort_unstable();
-        let (mut bars, mut x) = (BTreeMap::<OpId, Bar>::new(), NAMES);
+        let mut bars = BTreeMap::<OpId, Bar>::new();
+        let mut x = NAMES;
         for (_, event, op) in events {
             let bar = bars.entry(op).or_default();
             x += GAP;

@@ -77,7 +77,10 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
 
 /// Operation counts by outcome.
 fn outcomes(run: &RunRecord) -> String {
-    let (mut ok, mut failed, mut unknown, mut open) = (0, 0, 0, 0);
+    let mut ok = 0;
+    let mut failed = 0;
+    let mut unknown = 0;
+    let mut open = 0;
     for operation in &run.history.operations {
         match (&operation.outcome, &operation.call) {
             (Some(Outcome::Ok(_)), _) => ok += 1,
@@ -168,7 +171,8 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 
 /// Further findings of a rule, each in a line.
 fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
-    let (found, more) = (&rule.found[1..], rule.count - 1);
+    let found = &rule.found[1..];
+    let more = rule.count - 1;
     let unlisted = more - found.len().min(AGAIN_MAX) as u64;
     if found.is_empty() {
         return Markup::default();
@@ -328,7 +332,8 @@ pub fn checks(run: &RunRecord) -> Markup {
         .collect();
     let not_checked = [run.not_checked.as_slice(), &undecided].concat();
     let lists = [("Checked", "yes", &run.checked), ("Not checked", "no", &not_checked)];
-    let (rules, waivers) = (run.obligations(), run.waivers());
+    let rules = run.obligations();
+    let waivers = run.waivers();
     html! {
         section.checks {
             @for (title, class, lines) in lists {

@@ -264,7 +264,8 @@ fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
     let mut run = History::new(1).run;
     for (at, version) in [(0, "3.5.1"), (1, "3.5.1"), (2, "3.6.2")] {
         assert_eq!(view(&page(&run))["versions"], serde_json::json!([]));
-        let (started, release) = (ms(at), Release::parse(version));
+        let started = ms(at);
+        let release = Release::parse(version);
         run.history.processes.push(ServerProcess { started, release, ..Default::default() });
     }
     let tags = serde_json::json!([[0, 0, "etcd 3.5.1"], [2_000_000, 0, "etcd 3.6.2"]]);

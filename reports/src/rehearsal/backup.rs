@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn deleted_and_overwritten_keys_are_not_live() {
         let change = |(key, value): (&str, Option<&str>)| {
-            let (key, text) = (Blob::text(key), Blob::text(value.unwrap_or("")));
+            let key = Blob::text(key);
+            let text = Blob::text(value.unwrap_or(""));
             let kv = KeyValue { key, value: text, ..KeyValue::default() };
             Event { is_delete: value.is_none(), kv, prev_kv: None }
         };

@@ -330,7 +330,8 @@ impl Report {
         let case = |row: &'_ Row| {
             let mut lines = self.findings(row);
             lines.extend(row.run.iter().map(|run| run.command.clone()));
-            let (message, details) = (lines.first().cloned().unwrap_or_default(), lines.join("\n"));
+            let message = lines.first().cloned().unwrap_or_default();
+            let details = lines.join("\n");
             let state = match row.outcome {
                 Outcome::Passed => CaseResult::Passed,
                 Outcome::Warning if !is_strict => CaseResult::Passed,

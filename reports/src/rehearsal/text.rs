@@ -26,8 +26,9 @@ impl Row {
             let outage = after.limit.map(|_| outage(after)).unwrap_or_default();
             format!("with the changes: {} {outage}", after.outcome.words().0)
         });
-        let (word, bar, after) =
-            (self.outcome.words().0, bar.unwrap_or_default(), after.unwrap_or_default());
+        let word = self.outcome.words().0;
+        let bar = bar.unwrap_or_default();
+        let after = after.unwrap_or_default();
         format!("{word:<9} {:<15} {bar:<21} {:<11} {after}", self.name, outage(self))
             .trim_end()
             .to_owned()

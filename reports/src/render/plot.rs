@@ -147,7 +147,8 @@ pub struct Scale {
 impl Scale {
     /// A scale that covers both values.
     pub fn new(least: u64, most: u64) -> Scale {
-        let (from, to) = ((least.max(1) as f64).log10(), (most as f64).log10());
+        let from = (least.max(1) as f64).log10();
+        let to = (most as f64).log10();
         // Span at least a tenth of a decade, even if all values are equal.
         Scale { from: from - 0.02, to: to.max(from + 0.1) + 0.02 }
     }

@@ -63,7 +63,9 @@ struct Bands<'a> {
 impl Bands<'_> {
     fn band(&self, position: usize, kind: &'static str, members: Vec<MemberIndex>) -> Band {
         let event = &self.run.history.nemesis_events[position];
-        let (what, ended_by, effect) = (event.what.clone(), String::new(), Effect::new());
+        let what = event.what.clone();
+        let ended_by = String::new();
+        let effect = Effect::new();
         Band { from: event.at.0, to: None, kind, event: position, what, ended_by, members, effect }
     }
 
@@ -102,7 +104,8 @@ impl Bands<'_> {
                 }
             }
             FaultEvent::Happens { fault, effect } => {
-                let (to, effect) = (Some(event.at.0), effect.clone());
+                let to = Some(event.at.0);
+                let effect = effect.clone();
                 self.bands.push(Band { to, effect, ..self.band_of(position, fault) });
             }
             _ => {}

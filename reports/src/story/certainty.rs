@@ -101,7 +101,8 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         Some(open) => {
             rendered.push(format!("The risk of failure rose most {rise}"));
             rendered.extend(decisive(certainty, before));
-            let (then, odds) = (at(*open), share(*open));
+            let then = at(*open);
+            let odds = share(*open);
             rendered.push(format!("The failure was avoidable at {then}: {odds} branches fail."));
             rendered.push(certain);
         }
@@ -138,7 +139,8 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
 pub fn around<'a>(story: &'a Story, certainty: &Certainty) -> Vec<&'a Event> {
     let certain = certainty.certain_from().map(|at| (at, at));
     let Some((from, to)) = certainty.decided.or(certain) else { return Vec::new() };
-    let (from, to) = (from.saturating_sub(AROUND_NS.0), to.saturating_add(AROUND_NS.1));
+    let from = from.saturating_sub(AROUND_NS.0);
+    let to = to.saturating_add(AROUND_NS.1);
     let is_near = |event: &&Event| {
         let ends = event.to.is_some_and(|end| (from..=to).contains(&end));
         (from..=to).contains(&event.from) || ends

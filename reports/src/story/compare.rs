@@ -20,7 +20,8 @@ const SAME_NS: u64 = 1_000_000;
 
 /// Renders two runs side by side under the given headings.
 pub fn render([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> String {
-    let (left, right) = (moments(one), moments(other));
+    let left = moments(one);
+    let right = moments(other);
     let longest = left.len().max(right.len());
     let mut text = String::new();
     row(&mut text, "", first, second);
@@ -32,7 +33,8 @@ pub fn render([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> Stri
     };
     let times = [left.get(at), right.get(at)].into_iter().flatten().map(|(time, _)| *time);
     let parted = times.min().unwrap_or_default();
-    let (count, when) = (grouped(at as u64), seconds(parted, 6));
+    let count = grouped(at as u64);
+    let when = seconds(parted, 6);
     let _ = writeln!(text, "\nidentical until {when} s: {count} client, fault and member events");
     for at in at..(at + ROWS_MAX).min(longest) {
         let rendered = |moments: &[(u64, String)]| {

@@ -123,7 +123,9 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut seen = vec![false; run.history.members.len()];
     for event in run.history.nemesis_events.iter() {
-        let (mut first, mut wiped, mut restored) = (Vec::new(), Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut wiped = Vec::new();
+        let mut restored = Vec::new();
         for fault_event in &event.fault_events {
             match fault_event {
                 FaultEvent::Started(member) if seen.at(*member) == Some(&false) => {
@@ -133,9 +135,11 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
                 FaultEvent::Wiped(member) => wiped.push(*member),
                 FaultEvent::Restored(member) => restored.push(*member),
                 FaultEvent::Copied { from, to } => {
-                    let (of, copy) = (names(run, &[*from]), names(run, &[*to]));
+                    let of = names(run, &[*from]);
+                    let copy = names(run, &[*to]);
                     let text = format!("the disk of {copy} is copied from {of}");
-                    let (at, members) = (event.at.0, vec![*to, *from]);
+                    let at = event.at.0;
+                    let members = vec![*to, *from];
                     events.push(Event {
                         from: at,
                         to: Some(at),
@@ -183,7 +187,8 @@ pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)
 /// Events for upgrades and downgrades.
 pub fn version_changes(run: &RunRecord) -> impl Iterator<Item = Event> {
     versions(run).into_iter().filter_map(move |(old, new)| {
-        let (from, members) = (new.started.0, vec![new.member]);
+        let from = new.started.0;
+        let members = vec![new.member];
         let who = names(run, &members);
         let text = format!("{who} changes from {} to {}", old?.version(), new.version());
         Some(Event { from, to: Some(from), topic: Topic::Process, text, members })
@@ -195,7 +200,8 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
     let mut events = Vec::new();
     for (member, life) in lives.0.indexed() {
         for pair in life.windows(2) {
-            let (before, segment) = (&pair[0], &pair[1]);
+            let before = &pair[0];
+            let segment = &pair[1];
             let leads = |it: &Segment| it.state == MemberState::Leader && it.term == segment.term;
             if !leads(segment) || leads(before) {
                 continue;
@@ -222,7 +228,8 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
 
 /// Events for members that start serving clients, and for their outages.
 pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
-    let (mut begun, mut events) = (Vec::new(), Vec::new());
+    let mut begun = Vec::new();
+    let mut events = Vec::new();
     for (member, of_member) in services.indexed() {
         let mut has_served = false;
         for service in of_member {
@@ -237,7 +244,8 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
             if is_long && (has_served || to.is_none()) {
                 // The member may be healthy by now, with its clients still waiting on lost
                 // requests.
-                let (name, members) = (names(run, &[member]), vec![member]);
+                let name = names(run, &[member]);
+                let members = vec![member];
                 let text = match has_served {
                     true => format!("clients of {name} get no answers"),
                     false => format!("{name} answers no client"),
@@ -294,7 +302,8 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
         run.is_shrunk && !is_told && !matches!(it.outcome, Some(Outcome::Fail(_)))
     });
     sent.filter_map(|request| {
-        let (from, members) = (request.invoked.0, vec![request.member]);
+        let from = request.invoked.0;
+        let members = vec![request.member];
         let text = format!("{} is asked for {}", names(run, &members), request.call.maintenance()?);
         Some(Event { from, to: Some(from), topic: Topic::Maintenance, text, members })
     })

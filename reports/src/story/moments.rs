@@ -12,8 +12,10 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     let member = |index: MemberIndex| run.history.members.at(index).map_or("?", |name| &name.0);
     let mut moments: Vec<(u64, String)> = Vec::new();
     for operation in &run.history.operations {
-        let (number, client) = (operation.id.0, run.history.client_name(operation.client));
-        let (whom, call) = (member(operation.member), words::call(&operation.call));
+        let number = operation.id.0;
+        let client = run.history.client_name(operation.client);
+        let whom = member(operation.member);
+        let call = words::call(&operation.call);
         let requested = format!("client {client} asks {whom}: {call} #{number}");
         moments.push((operation.invoked.0, names.replace_ids(&requested).into_owned()));
         if operation.outcome.is_some() {

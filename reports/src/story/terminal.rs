@@ -35,8 +35,11 @@ const CONSEQUENCES_MAX: usize = 3;
 
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {
-    let (name, verdict) = (&run.scenario, run.verdict.name());
-    let (seed, world, servers) = (run.seed, &run.world, tested(run).join(" and "));
+    let name = &run.scenario;
+    let verdict = run.verdict.name();
+    let seed = run.seed;
+    let world = &run.world;
+    let servers = tested(run).join(" and ");
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
     let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}\n");
     if !run.reason.is_empty() {

@@ -29,7 +29,8 @@ fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
 
 /// The changed lines, and for each file those that never ran: `lease/lessor.go:12-14,20`.
 fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
-    let (mut all, mut missed) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut missed = Vec::new();
     for (file, changed) in code.changed.as_ref()? {
         let has_run = |line: &u32| lines.get(&(file.as_str(), *line)) == Some(&true);
         all.extend(changed.iter().map(has_run));
@@ -47,7 +48,8 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
 /// Lines for the terminal.
 pub fn summary(code: &CodeCoverage) -> String {
     let lines = code.lines();
-    let (core, raft) = (share(&lines, is_core), share(&lines, |it| it.contains("/raft/")));
+    let core = share(&lines, is_core);
+    let raft = share(&lines, |it| it.contains("/raft/"));
     let mut text = format!(
         "line coverage: {} of etcdserver, storage and lease ({} of {}), {} of raft; see {PROFILE}\n",
         percent(core),

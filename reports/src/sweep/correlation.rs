@@ -80,7 +80,8 @@ impl Traits {
 
 /// The statistically significant features of each failure.
 pub fn shared(Traits { passed, failed, .. }: &Traits) -> Vec<Correlation<'_>> {
-    let (healthy, passed) = (passed.runs, &passed.traits);
+    let healthy = passed.runs;
+    let passed = &passed.traits;
     let names: BTreeSet<&String> = failed.values().flat_map(|it| it.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
     let least = (ACCIDENT * names.len() as f64).ln();

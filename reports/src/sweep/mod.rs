@@ -124,7 +124,8 @@ fn failures(runs: &[RunSummary]) -> Markup {
 
 fn failure(group: &Group<'_>) -> Markup {
     let Some(shortest) = group.runs.first() else { return Markup::default() };
-    let (verdict, count) = (group.verdict.name(), group.runs.len());
+    let verdict = group.verdict.name();
+    let count = group.runs.len();
     let (listed, rest) = group.runs.split_at(count.min(LISTED_MAX));
     html! {
         article.failure {
@@ -288,7 +289,8 @@ mod tests {
     #[test]
     fn a_scenario_has_its_description_and_a_link_to_its_text() {
         let run = RunSummary::of(&healthy());
-        let (description, text) = ("Nothing <breaks>.".to_owned(), "cluster n1".to_owned());
+        let description = "Nothing <breaks>.".to_owned();
+        let text = "cluster n1".to_owned();
         let entry = catalog::Entry { description, text, ..catalog::Entry::default() };
         let catalog = Catalog { scenarios: [(run.scenario.clone(), entry)].into(), found: vec![] };
         let text = index("run", &[run], &catalog, &html! {});

@@ -49,7 +49,8 @@ pub fn reached<'a>(
 
 /// A line for the terminal on rate and repetitions, and one or more on goals.
 pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
-    let (mut text, runs) = (String::new(), counted(results.runs.len(), "runs"));
+    let mut text = String::new();
+    let runs = counted(results.runs.len(), "runs");
     if let Some(rate) = results.per_core_hour() {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
@@ -67,7 +68,8 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     }
     text.push_str(&results.requests.summary(&coverage.requested));
     text.push_str(&results.obligations.listing(&coverage.rules).summary());
-    let (learned, seeds) = (results.last_new_coverage(), results.seeds().count());
+    let learned = results.last_new_coverage();
+    let seeds = results.seeds().count();
     if learned < seeds {
         let _ = writeln!(text, "no new coverage in the last {} of {seeds} seeds", seeds - learned);
     }
@@ -87,7 +89,8 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
     }
     if let Some(code) = results.code.as_ref().filter(|it| it.runs < results.runs.len() as u64) {
-        let (some, all) = (code.runs, results.runs.len());
+        let some = code.runs;
+        let all = results.runs.len();
         lines.push(format!("the line coverage is that of only {some} of the {all} runs"));
     }
     lines

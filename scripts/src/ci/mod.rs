@@ -31,7 +31,9 @@ The exit code is 0 if all passed, 1 if one failed or could not run here, and 2 f
 ///
 /// If an argument is unknown, or the table or the results cannot be read.
 pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
-    let (mut is_parallel, mut is_recorded, mut is_only_named) = (false, true, false);
+    let mut is_parallel = false;
+    let mut is_recorded = true;
+    let mut is_only_named = false;
     let mut words = Vec::new();
     for argument in arguments {
         match *argument {

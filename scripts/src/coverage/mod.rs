@@ -48,7 +48,8 @@ pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     build.current_dir(root);
     build.args(["build", "--bin", "detsim", "--target-dir"]).arg(&folder);
     output(build.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/src/coverage/instrument.sh")))?;
-    let (left, counts) = (Mutex::new(seeds.clone()), Mutex::new(Counts::new()));
+    let left = Mutex::new(seeds.clone());
+    let counts = Mutex::new(Counts::new());
     let next = || left.lock().expect("no worker panics").next();
     let work = |worker: usize| -> Result<(), String> {
         while let Some(seed) = next() {
@@ -93,7 +94,8 @@ fn llvm_tools() -> Result<PathBuf, String> {
 /// Runs one seed, and returns its lines in the format of lcov. `stem` names the scratch files.
 fn measure(root: &Path, tools: &Path, stem: &Path, seed: u64) -> Result<String, String> {
     let detsim = stem.with_file_name("debug/detsim");
-    let (raw, merged) = (stem.with_extension("profraw"), stem.with_extension("profdata"));
+    let raw = stem.with_extension("profraw");
+    let merged = stem.with_extension("profdata");
     let mut run = Command::new(&detsim);
     run.args(["replay", "swarm", "--json", "--seed", &seed.to_string()])
         .env("LLVM_PROFILE_FILE", &raw);
@@ -145,9 +147,11 @@ fn reason(file: &str, function: &str) -> &'static str {
 
 /// The summary, and all sources with their counts.
 fn report(counts: &Counts, source: &dyn Fn(&str) -> String) -> (String, String) {
-    let (mut by_reason, mut listing) = (BTreeMap::<&str, usize>::new(), String::new());
+    let mut by_reason = BTreeMap::<&str, usize>::new();
+    let mut listing = String::new();
     for (file, own) in counts {
-        let (text, mut function) = (source(file), "");
+        let text = source(file);
+        let mut function = "";
         for (number, line) in (1..).zip(text.lines()) {
             let name = line.split_once("fn ").filter(|(before, _)| !before.contains("//"));
             function = name.and_then(|(_, rest)| rest.split(['(', '<']).next()).unwrap_or(function);

@@ -22,7 +22,8 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         let (lines, words): (Vec<usize>, Vec<&str>) = words(&source.text).unzip();
         for (at, word) in words.iter().enumerate() {
             let mut push = |message| {
-                let (path, line) = (path.clone(), lines[at]);
+                let path = path.clone();
+                let line = lines[at];
                 findings.push(Finding { path, line, rule: "citation", message });
             };
             if let Some(bug) = bug(word).filter(|bug| !bugs.contains(&format!("| {bug} |"))) {

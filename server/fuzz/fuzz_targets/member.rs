@@ -55,8 +55,10 @@ impl Script<'_> {
 
     fn message(&mut self, cluster: &Cluster, to: usize) -> Option<RaftMessage> {
         let view = cluster.view(to)?;
-        let (kind, from) = (self.below(19) as i32, self.member(cluster));
-        let (term, index) = (self.near(view.term), self.near(view.last_index));
+        let kind = self.below(19) as i32;
+        let from = self.member(cluster);
+        let term = self.near(view.term);
+        let index = self.near(view.last_index);
         let mut message = raftpb::Message {
             r#type: Some(kind),
             to: Some(cluster.ids[to].0),
@@ -79,9 +81,11 @@ impl Script<'_> {
             });
         }
         if self.below(4) == 1 {
-            let (voters, learners) = (self.members(cluster), self.members(cluster));
+            let voters = self.members(cluster);
+            let learners = self.members(cluster);
             let conf_state = Some(raftpb::ConfState { voters, learners, ..Default::default() });
-            let (index, term) = (Some(self.near(view.commit)), Some(self.near(term)));
+            let index = Some(self.near(view.commit));
+            let term = Some(self.near(term));
             let metadata = Some(raftpb::SnapshotMetadata { conf_state, index, term });
             message.snapshot = Some(raftpb::Snapshot { data: Some(self.bytes()), metadata });
         }
@@ -90,7 +94,8 @@ impl Script<'_> {
 
     fn call(&mut self, number: u64) -> Vec<Input> {
         let paths: Vec<&str> = method_paths(CompatVersion::V3_7).collect();
-        let (path, options) = (paths[self.below(paths.len())], CallOptions::default());
+        let path = paths[self.below(paths.len())];
+        let options = CallOptions::default();
         match find_method(path, CompatVersion::V3_7) {
             Ok(Method::Unary(method)) => {
                 let request = (method.decode)(self.bytes()).map(Box::new);
@@ -98,7 +103,9 @@ impl Script<'_> {
                 request.map(|request| Input::Request { id, request, options }).into_iter().collect()
             }
             Ok(Method::Streaming(method)) => {
-                let (id, kind, window_bytes) = (StreamId(number), method.kind, self.near(100));
+                let id = StreamId(number);
+                let kind = method.kind;
+                let window_bytes = self.near(100);
                 let count = if method.has_single_request { 1 } else { self.below(4) };
                 let messages = (0..count).filter_map(|_| (method.decode)(self.bytes()).ok());
                 let inputs = messages.map(|it| Input::StreamMessage { id, message: Box::new(it) });
@@ -111,7 +118,8 @@ impl Script<'_> {
 }
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    let (mut cluster, mut script) = (Cluster::new(), Script(input));
+    let mut cluster = Cluster::new();
+    let mut script = Script(input);
     assert!(cluster.view(0).is_some_and(|view| view.applied > 3), "the cluster has started");
     for number in 1..=COMMANDS_MAX {
         if script.0.is_empty() {

@@ -30,7 +30,8 @@ fn put(segment: &mut Vec<u8>, chain: &mut u32, kind: u8, data: Option<&[u8]>) {
 }
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    let (mut segment, mut chain) = (Vec::new(), 0);
+    let mut segment = Vec::new();
+    let mut chain = 0;
     put(&mut segment, &mut chain, 4, None);
     put(&mut segment, &mut chain, 1, Some(b"metadata"));
     put(&mut segment, &mut chain, 5, Some(&[8, 0, 16, 0]));

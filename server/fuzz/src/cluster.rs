@@ -98,7 +98,8 @@ impl Cluster {
     pub fn start(&mut self, index: usize) {
         self.processes[index] = None;
         self.inputs.retain(|(target, _)| *target != index);
-        let (config, disk) = (config(index), Arc::new(self.disks[index].clone()) as Arc<dyn Disk>);
+        let config = config(index);
+        let disk = Arc::new(self.disks[index].clone()) as Arc<dyn Disk>;
         let wal = WalSettings { segment_bytes: 1 << 14, ..WalSettings::ETCD };
         let engine = BoltEngine::new(PAGES);
         let settings = OpenSettings { engine, wal, locate: str::to_owned };
@@ -129,7 +130,8 @@ impl Cluster {
             return;
         };
         self.transfers += 1;
-        let (id, disk) = (CallId(self.transfers), &mut process.node.queues.disk);
+        let id = CallId(self.transfers);
+        let disk = &mut process.node.queues.disk;
         disk.receive(Incoming { id, from: message.from(), message });
         disk.receive_chunk(id, Chunk { bytes, is_last: true });
     }
@@ -159,7 +161,8 @@ impl Cluster {
     }
 
     fn step(&mut self, index: usize) {
-        let (now, mut outbox) = (self.now(), Outbox::default());
+        let now = self.now();
+        let mut outbox = Outbox::default();
         let Some(Process { node, workers }) = &mut self.processes[index] else { return };
         node.step(now, &mut outbox);
         self.ids[index] = node.member().and_then(|it| it.id()).unwrap_or(self.ids[index]);

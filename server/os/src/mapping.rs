@@ -58,7 +58,8 @@ impl Mapping {
         let page_bytes = page_size();
         let chunks = (0..len.div_ceil(page_bytes)).map(|_| AtomicU32::new(0)).collect();
         let start = NonNull::new(start)?;
-        let (is_taken, is_detached) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_taken = AtomicBool::new(false);
+        let is_detached = AtomicBool::new(false);
         let mapping = Mapping { start, len, page_bytes, chunks, is_taken, is_detached };
         // Prefault, so that a read failure is an error here and not a SIGBUS later.
         mapping.advise(0..mapping.chunks.len(), Advice::LinuxPopulateRead).ok()?;
@@ -91,15 +92,16 @@ impl Mapping {
                 |fresh| {
                     for run in self.runs(0..self.chunks.len(), |chunks| chunks > 0) {
                         let bytes = self.bytes(run);
-                        let (from, to) =
-                            (self.start.byte_add(bytes.start), fresh.byte_add(bytes.start));
+                        let from = self.start.byte_add(bytes.start);
+                        let to = fresh.byte_add(bytes.start);
                         ptr::copy_nonoverlapping(
                             from.as_ptr().cast::<u8>(),
                             to.cast(),
                             bytes.len(),
                         );
                     }
-                    let (flags, address) = (MremapFlags::MAYMOVE, self.start.as_ptr());
+                    let flags = MremapFlags::MAYMOVE;
+                    let address = self.start.as_ptr();
                     mm::mremap_fixed(fresh, self.len, self.len, flags, address)
                 },
             )
@@ -262,7 +264,8 @@ mod tests {
     fn shared_bytes_survive_writing_truncating_and_closing_the_file() {
         let (file, path) = file("stay");
         let (mapping, taken) = mapped(&file);
-        let (early, late) = (pages(&taken, 1..3), pages(&taken, 5..6).slice(7..9));
+        let early = pages(&taken, 1..3);
+        let late = pages(&taken, 5..6).slice(7..9);
         drop(taken);
         let offset = page_size() as u64 * 2;
         mapping.keep(offset, page_size() * 4).unwrap();
@@ -290,7 +293,8 @@ mod tests {
         let (file, path) = file("release");
         let (mapping, taken) = mapped(&file);
         let counts = || mapping.runs(0..PAGES, |chunks| chunks > 0).collect::<Vec<_>>();
-        let (first, second) = (taken.share(10..20), pages(&taken, 0..2));
+        let first = taken.share(10..20);
+        let second = pages(&taken, 0..2);
         let third = taken.share(4 * page_size() - 1..4 * page_size() + 1);
         assert_eq!(counts(), [0..2, 3..5]);
         drop(second);

@@ -27,7 +27,9 @@ fn main() -> io::Result<()> {
 fn serve(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE))?;
     let mut connection = Connection::new(Limits { streams: 100, header_bytes: 1 << 16 });
-    let (mut input, mut events, mut requests) = (BytesMut::new(), Vec::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut events = Vec::new();
+    let mut requests = Vec::new();
     let mut buffer = [0; 4096];
     loop {
         stream.write_all(&std::mem::take(connection.output()))?;

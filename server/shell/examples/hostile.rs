@@ -65,10 +65,11 @@ fn free_port() -> io::Result<u16> {
 
 impl Server {
     fn start(program: &str) -> io::Result<Server> {
-        let (port, peer_port) = (free_port()?, free_port()?);
+        let port = free_port()?;
+        let peer_port = free_port()?;
         let directory = std::env::temp_dir().join(format!("hostile-{}", std::process::id()));
-        let (client, peer) =
-            (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peer_port}"));
+        let client = format!("http://127.0.0.1:{port}");
+        let peer = format!("http://127.0.0.1:{peer_port}");
         let child = Command::new(program)
             .arg("--data-dir")
             .arg(&directory)
@@ -152,7 +153,9 @@ fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) 
     let seen = Arc::new(Mutex::new(Seen::default()));
     let is_over = Arc::new(AtomicBool::new(false));
     let witness = {
-        let (server, seen, is_over) = (Arc::clone(server), Arc::clone(&seen), Arc::clone(&is_over));
+        let server = Arc::clone(server);
+        let seen = Arc::clone(&seen);
+        let is_over = Arc::clone(&is_over);
         thread::spawn(move || {
             let mut stream = server.connect();
             while !is_over.load(Ordering::Relaxed) {
@@ -180,9 +183,13 @@ fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) 
     drop(held);
     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
     seen.waits.sort();
-    let (count, failures, mib) = (seen.waits.len(), seen.failures, seen.most_mib);
+    let count = seen.waits.len();
+    let failures = seen.failures;
+    let mib = seen.most_mib;
     let wait = |part: usize| seen.waits.get(count * part / 100).copied().unwrap_or_default();
-    let (half, most, worst) = (wait(50), wait(99), seen.waits.last().copied().unwrap_or_default());
+    let half = wait(50);
+    let most = wait(99);
+    let worst = seen.waits.last().copied().unwrap_or_default();
     println!(
         "{name:<28} {mib:>5} MiB   {count:>5} puts, {failures} failed: median {half:.1?}, \
          p99 {most:.1?}, max {worst:.1?}"
@@ -255,7 +262,8 @@ fn endless(end: Instant, connect: impl Fn() -> io::Result<TcpStream>, start: &[u
 
 /// Headers and messages that exceed every limit.
 fn oversized(server: &Arc<Server>) -> io::Result<()> {
-    let (http1, http2) = (|| server.connect(), || server.connect_http2());
+    let http1 = || server.connect();
+    let http2 = || server.connect_http2();
     let filler = [b'a'; FRAME_BYTES];
     let start = b"GET /health HTTP/1.1\r\nHost: a\r\nA: ";
     observe("huge headers, HTTP/1.1", server, |end| endless(end, http1, start, &filler))?;

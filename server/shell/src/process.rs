@@ -343,8 +343,8 @@ impl Process {
     }
 
     fn listen_for_signals(&self) -> io::Result<()> {
-        let (mut signals, mailbox) =
-            (Signals::new([SIGINT, SIGTERM])?, self.event_sources.mailbox.clone());
+        let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        let mailbox = self.event_sources.mailbox.clone();
         workers::spawn("signals", move || {
             for signal in signals.forever() {
                 mailbox.send(Message::Signal(signal));

@@ -143,9 +143,12 @@ impl Workers {
         })?;
         let mut tasks = Vec::new();
         for (queue, name, threads) in HELPERS {
-            let (waiting, (sender, arrivals)) = (Waiting::default(), unbounded());
+            let waiting = Waiting::default();
+            let (sender, arrivals) = unbounded();
             for _ in 0..threads {
-                let (waiting, arrivals, own) = (waiting.clone(), arrivals.clone(), mailbox.clone());
+                let waiting = waiting.clone();
+                let arrivals = arrivals.clone();
+                let own = mailbox.clone();
                 spawn(name, move || help(&waiting, &arrivals, &own))?;
             }
             tasks.push((queue, waiting, sender));
@@ -186,7 +189,8 @@ impl Workers {
 fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>> {
     let (traces, waiting) = bounded::<Bytes>(TRACES_MAX);
     if let Some(tracing) = Tracing::of(&config.flags) {
-        let (mut collector, own) = (Collector::new(tracing.address.to_owned()), mailbox.clone());
+        let mut collector = Collector::new(tracing.address.to_owned());
+        let own = mailbox.clone();
         own.send(Message::LogLine(LogLine::new(Level::Info, "distributed tracing setup enabled")));
         Builder::new().name("traces".to_owned()).spawn(move || {
             for spans in waiting {
@@ -270,7 +274,8 @@ fn run_database(
         }
     }
     lines.extend(upgrade(config, &opened.image));
-    let (log, own) = (opened.log, mailbox.clone());
+    let log = opened.log;
+    let own = mailbox.clone();
     let keeps = Builder::new().name("log".to_owned());
     let started = keeps.spawn(move || run_log(log, &own, &log_tasks));
     started.expect("there is room for a thread more");

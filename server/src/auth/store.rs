@@ -413,7 +413,8 @@ impl AuthStore {
         request: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<Changed, ApiError> {
         let permission = request.perm.ok_or(ApiError::PermissionNotGiven)?;
-        let (key, end) = (&permission.key, &permission.range_end);
+        let key = &permission.key;
+        let end = &permission.range_end;
         let holds_something = end.is_empty() || &end[..] == b"\0" || key < end;
         if key.is_empty() || !holds_something {
             return Err(ApiError::InvalidAuthManagement);
@@ -475,7 +476,8 @@ impl AuthStore {
             let granted = permissions.iter().filter(|known| kinds.contains(&known.perm_type));
             granted.map(|permission| (&permission.key, &permission.range_end)).collect()
         };
-        let (reads, writes) = (grants(permission::Type::Read), grants(permission::Type::Write));
+        let reads = grants(permission::Type::Read);
+        let writes = grants(permission::Type::Write);
         let name = user.name.clone();
         if let Some(before) = self.users.insert(name, Account { user, reads, writes }) {
             self.digest = self.digest.wrapping_sub(digest(6, &before.user));

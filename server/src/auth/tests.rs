@@ -24,19 +24,22 @@ fn role_add(name: &str) -> AuthRequest {
 }
 
 fn grant_role(user: &str, role: &str) -> AuthRequest {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     AuthRequest::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role })
 }
 
 fn revoke_role(name: &str, role: &str) -> AuthRequest {
-    let (name, role) = (name.to_owned(), role.to_owned());
+    let name = name.to_owned();
+    let role = role.to_owned();
     AuthRequest::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role })
 }
 
 fn grant(role: &str, kind: Type, key: &'static str, end: &'static str) -> AuthRequest {
     let permission =
         Permission { perm_type: kind as i32, key: key.into(), range_end: Bytes::from(end) };
-    let (name, perm) = (role.to_owned(), Some(permission));
+    let name = role.to_owned();
+    let perm = Some(permission);
     AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm })
 }
 

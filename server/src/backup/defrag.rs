@@ -31,7 +31,8 @@ fn rewrite(
     lines: &mut Vec<LogLine>,
 ) -> Result<(), BackupError> {
     let snap_dir = data_dir.below("member/snap");
-    let (file, copy) = (snap_dir.below("db"), snap_dir.below("db.tmp.0"));
+    let file = snap_dir.below("db");
+    let copy = snap_dir.below("db.tmp.0");
     disk.open(&file.path).map_err(BackupError::io("stat", &file))?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
     let before = size(&database);

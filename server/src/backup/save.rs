@@ -28,7 +28,8 @@ pub fn save(
     let saved = receive(disk, &part, messages).and_then(|saved| {
         let renamed = disk.rename(&part.path, &file.path);
         renamed.map_err(BackupError::io("rename", &part)).map_err(|cause| {
-            let (from, to) = (part.clone(), file.clone());
+            let from = part.clone();
+            let to = file.clone();
             BackupError::Rename { from, to, cause: Box::new(cause) }
         })?;
         disk.sync_dir(parent(&file.path)).map_err(BackupError::io("fsync", file))?;

@@ -62,7 +62,8 @@ pub(super) fn require_content(disk: &dyn Disk, file: &NamedPath) -> Result<(), B
 
 fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> {
     let mut hasher = DatabaseHasher::new(HashScope::Everything);
-    let (mut rows_count, mut revision) = (0, 0);
+    let mut rows_count = 0;
+    let mut revision = 0;
     let mut live = BTreeSet::new();
     for name in tx.buckets()? {
         hasher.bucket(&name);

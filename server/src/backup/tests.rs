@@ -38,7 +38,8 @@ fn database(disk: &Arc<dyn Disk>) -> (Bolt, Store) {
     let mut bolt =
         Bolt::open_or_create(Arc::clone(disk), "old/db", BoltOptions::ETCD).expect("opened");
     schema::initialize(&mut bolt).expect("initialized");
-    let (mut store, mut lessor) = (Store::new(), lessor());
+    let mut store = Store::new();
+    let mut lessor = lessor();
     store.note_written();
     for index in 0..200 {
         let request = pb::PutRequest {
@@ -198,7 +199,8 @@ fn status_counts_rows_or_keys_depending_on_the_version() {
     let hash = image_of(&bolt).hash(schema::HashScope::Everything);
     let rows: usize = image_of(&bolt).buckets().map(|(_, rows)| rows.iter().len()).sum();
     let of = |compat| status(&disk, &file("one"), compat).unwrap();
-    let (old, new) = (of(CompatVersion::V3_5), of(CompatVersion::V3_6));
+    let old = of(CompatVersion::V3_5);
+    let new = of(CompatVersion::V3_6);
     assert_eq!((old.hash, new.hash), (hash, hash));
     assert_eq!((old.total_keys, new.total_keys), (rows as u64, 39));
     assert_eq!((new.revision, new.size_bytes), (store.revision(), bolt.size_bytes()));
@@ -255,7 +257,8 @@ fn a_restored_directory_has_new_members_and_the_old_keys() {
 
 /// The last snapshot record and the last hard state of the restored log.
 fn log_of(disk: &Arc<dyn Disk>) -> (crate::message::SnapshotMark, HardState) {
-    let (mut mark, mut state) = (None, None);
+    let mut mark = None;
+    let mut state = None;
     for record in records(&**disk, "new/member/wal").expect("the log can be read") {
         match record {
             LogRecord::Snapshot(snapshot) => mark = Some(snapshot),
@@ -301,7 +304,8 @@ fn a_risky_restore_produces_warnings() {
     let usual = ["clients that have seen later ones miss changes", "it is the default one"];
     check(&settings("one"), &usual);
     check(&settings("none"), &[]);
-    let (bump_revision, is_marked_compacted) = (1000, true);
+    let bump_revision = 1000;
+    let is_marked_compacted = true;
     let token = "another".to_owned();
     let good = RestoreSettings { bump_revision, is_marked_compacted, token, ..settings("one") };
     check(&good, &[]);

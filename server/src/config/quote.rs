@@ -82,7 +82,8 @@ pub fn size(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }
-    let (mut unit, mut scale) = (0, 1u128);
+    let mut unit = 0;
+    let mut scale = 1u128;
     while u128::from(bytes) >= scale * 1000 {
         scale *= 1000;
         unit += 1;
@@ -91,7 +92,8 @@ pub fn size(bytes: u64) -> String {
     if tenths < 100 {
         return format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit]);
     }
-    let (whole, rest) = (tenths / 10, tenths % 10);
+    let whole = tenths / 10;
+    let rest = tenths % 10;
     let is_up = rest > 5 || rest == 5 && whole % 2 == 1;
     format!("{} {}", whole + u128::from(is_up), UNITS[unit])
 }

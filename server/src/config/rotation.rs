@@ -86,8 +86,11 @@ mod tests {
         assert_eq!(Rotation::parse("{}"), Ok(usual));
         let json =
             r#"{"MaxSize":3,"maxage":4,"maxbackups":5,"localtime":true,"compress":true,"x":1}"#;
-        let (days_max, files_max, bytes_max) = (4, 5, 3 * MEGABYTE);
-        let (is_local, is_compressed) = (true, true);
+        let days_max = 4;
+        let files_max = 5;
+        let bytes_max = 3 * MEGABYTE;
+        let is_local = true;
+        let is_compressed = true;
         let all = Rotation { bytes_max, days_max, files_max, is_local, is_compressed };
         assert_eq!(Rotation::parse(json), Ok(all));
         for (json, error) in [

@@ -172,7 +172,8 @@ fn signing(
     let lifetime_nanos = parse_duration(lifetime).map_err(|error| error.to_string())?;
     let key =
         |name| Some(option(name)).filter(|path| !path.is_empty()).map_or(Ok(Vec::new()), &read);
-    let (public_key, private_key) = (key("pub-key")?, key("priv-key")?);
+    let public_key = key("pub-key")?;
+    let private_key = key("priv-key")?;
     let method = option("sign-method");
     if !METHODS.contains(&method) {
         return Err("auth: invalid auth signature method".to_owned());
@@ -215,7 +216,8 @@ mod tests {
         assert_eq!(check("simple", &unsigned), Ok(TokenKind::Simple));
         assert_eq!(check("simple,a=b", &unsigned), Ok(TokenKind::Simple));
         let signed = |lifetime_nanos| {
-            let (private_key, public_key) = (b"a key".to_vec(), Vec::new());
+            let private_key = b"a key".to_vec();
+            let public_key = Vec::new();
             let method = "RS256".to_owned();
             let options = SigningOptions { method, private_key, public_key, lifetime_nanos };
             Ok(TokenKind::Signed(options))

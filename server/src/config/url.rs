@@ -174,7 +174,8 @@ pub fn print(urls: &[Url]) -> Vec<String> {
 /// Splits `host:port`, `[host]:port` or `:port`, the brackets dropped.
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let colon = text.rfind(':')?;
-    let (host, port) = (&text[..colon], &text[colon + 1..]);
+    let host = &text[..colon];
+    let port = &text[colon + 1..];
     let bare = match host.strip_prefix('[') {
         Some(inner) => inner.strip_suffix(']')?,
         None if host.contains(':') => return None,

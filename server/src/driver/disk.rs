@@ -406,7 +406,8 @@ impl DiskQueue {
         events: &mut Vec<DiskEvent>,
     ) {
         let Some(Incoming { from, message, .. }) = self.forget(id) else { return };
-        let (index, is_saved) = (message.snapshot_index(), result.is_ok());
+        let index = message.snapshot_index();
+        let is_saved = result.is_ok();
         match result {
             Ok(state) => {
                 self.arrived.insert(index, state.membership().clone());

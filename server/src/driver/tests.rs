@@ -78,7 +78,8 @@ fn with_arrived(index: u64) -> DiskQueue {
     let mut message = raft::eraftpb::Message::default();
     message.mut_snapshot().mut_metadata().index = index;
     let message = RaftMessage(Box::new(message));
-    let (id, from) = (CallId(1), MemberId(2));
+    let id = CallId(1);
+    let from = MemberId(2);
     queue.receive(super::disk::Incoming { id, from, message });
     queue.receive_chunk(id, Chunk { bytes: bytes::Bytes::new(), is_last: true });
     let next = queue.next_database();
@@ -95,7 +96,8 @@ fn with_arrived(index: u64) -> DiskQueue {
 #[test]
 fn remaining_chunks_are_dropped_after_a_failed_receive() {
     let mut queue = DiskQueue::default();
-    let (id, from) = (CallId(1), MemberId(2));
+    let id = CallId(1);
+    let from = MemberId(2);
     let message = RaftMessage(Box::default());
     let chunk = || Chunk { bytes: bytes::Bytes::new(), is_last: false };
     queue.receive(super::disk::Incoming { id, from, message });

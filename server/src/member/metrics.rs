@@ -12,9 +12,11 @@ impl Member {
     /// The member's counters under etcd's names, with help texts.
     pub fn counters(&self) -> Vec<Sample> {
         let Some(server) = self.running() else { return Vec::new() };
-        let (store, leases) = (&server.state.store.counts, &server.leases.counts);
+        let store = &server.state.store.counts;
+        let leases = &server.leases.counts;
         let expired = server.expiry.expired;
-        let (reads, failed) = (&server.waiting.reads, server.waiting.proposals.failed);
+        let reads = &server.waiting.reads;
+        let failed = server.waiting.proposals.failed;
         let mut samples = vec![
             ("etcd_server_proposals_failed_total", "Proposals timed out or given up.", failed),
             ("etcd_mvcc_put_total", "Puts applied.", store.puts),
@@ -38,7 +40,8 @@ impl Member {
     /// The gauges that `stats` lacks, in the same form as `counters`.
     pub fn gauges(&self) -> Vec<Sample> {
         let Some(server) = self.running() else { return Vec::new() };
-        let (store, slow) = (&server.state.store, server.hub.counts().unsynced as u64);
+        let store = &server.state.store;
+        let slow = server.hub.counts().unsynced as u64;
         vec![
             ("etcd_debugging_mvcc_keys_total", "Keys that exist now.", store.live_count()),
             ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind.", slow),

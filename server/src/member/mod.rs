@@ -356,8 +356,10 @@ impl Member {
             return self.run(start, now, out);
         };
         let timeout = self.config.request_timeout();
-        let (store, members) = (&state.store, state.membership.members());
-        let (identity, next_call) = (start.identity, start.next_call);
+        let store = &state.store;
+        let members = state.membership.members();
+        let identity = start.identity;
+        let next_call = start.next_call;
         let mut check =
             InitialCheck::new(identity, timeout, &store.view(), members, next_call, out);
         let progress = check.advance(out);

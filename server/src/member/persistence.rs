@@ -117,8 +117,8 @@ impl DatabaseQueue {
         consistent: (u64, u64),
         size: DatabaseSize,
     ) -> DatabaseQueue {
-        let (batch_interval, batch_limit) =
-            (config.backend_batch_interval, config.backend_batch_limit);
+        let batch_interval = config.backend_batch_interval;
+        let batch_limit = config.backend_batch_limit;
         let mut persistence = DatabaseQueue {
             defect: config.defect(),
             batch_interval,

@@ -213,8 +213,10 @@ impl<W> PendingWork<W> {
 
     pub fn register(&mut self, waiter: W, call: Option<u64>, job: Job, store: &Store) -> Work {
         self.last += 1;
-        let (id, present) = (WorkId(self.last), Arc::new(()));
-        let (view, weight) = (store.view(), job.weight(store));
+        let id = WorkId(self.last);
+        let present = Arc::new(());
+        let view = store.view();
+        let weight = job.weight(store);
         let queue = job.queue(weight);
         let work = Work { id, view, job, queue, weight, call, waiter: Arc::downgrade(&present) };
         self.waiters.insert(id, (waiter, present));
@@ -224,7 +226,8 @@ impl<W> PendingWork<W> {
     /// Work that frees the memory of a view and of something else.
     pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Box<Work> {
         self.last += 1;
-        let (id, queue) = (WorkId(self.last), WorkQueue::LongReads);
+        let id = WorkId(self.last);
+        let queue = WorkQueue::LongReads;
         let job = Job::Discard(Garbage { _value: Box::new(garbage) });
         Box::new(Work { id, view, job, queue, weight: 1, call: None, waiter: Weak::new() })
     }

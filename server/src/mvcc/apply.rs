@@ -279,7 +279,8 @@ impl Store {
             "a new revision is not compacted"
         );
         let revision = Revision::new(self.state.revision, self.last.len() as i64);
-        let (mut lease_before, resident_bytes_max) = (0, self.resident_bytes_max);
+        let mut lease_before = 0;
+        let resident_bytes_max = self.resident_bytes_max;
         let change = self.append(key, |newest| {
             let previous = newest.filter(|newest| !newest.is_delete()).map(Change::head);
             assert!(put.is_some() || previous.is_some(), "only a live key is deleted");

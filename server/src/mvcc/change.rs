@@ -353,7 +353,8 @@ impl Change {
         if let Layout::Packed(bytes) = &self.0 {
             return narrowed(Bytes::from_owner(bytes.clone()), &bytes[ROW_AT..]);
         }
-        let (mut head, mut tail) = (Vec::new(), Vec::new());
+        let mut head = Vec::new();
+        let mut tail = Vec::new();
         match self.encode_around_value(&mut head, &mut tail) {
             Body::Bytes([]) => head.into_boxed_slice().into(),
             Body::Bytes(value) => [&head, value, &tail].concat().into(),
@@ -449,7 +450,8 @@ mod tests {
     use super::*;
 
     fn kv(key_len: usize, value_len: usize, lease: i64) -> KeyValue {
-        let (key, value) = (vec![b'k'; key_len].into(), vec![0xfe; value_len].into());
+        let key = vec![b'k'; key_len].into();
+        let value = vec![0xfe; value_len].into();
         KeyValue { key, create_revision: 300, mod_revision: i64::MAX, version: 2, value, lease }
     }
 

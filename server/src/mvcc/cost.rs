@@ -56,7 +56,8 @@ impl Store {
     /// Unlike `range_cost`, this is no bound: it decides only how long the range waits for a
     /// worker.
     pub fn range_weight(&self, request: &pb::RangeRequest) -> u64 {
-        let (state, range) = (&self.state, KeyRange::new(&request.key, &request.range_end));
+        let state = &self.state;
+        let range = KeyRange::new(&request.key, &request.range_end);
         let count = state.count(range, state.revision);
         let found = count.live.min(range::fetched(request) as u64);
         // Deleted keys are taken to be spread evenly.

@@ -36,7 +36,8 @@ impl Store {
     /// Takes over what a fork has changed, as if the request had been applied here. The fork's
     /// `take_written` must have been called.
     pub fn join(&mut self, mut fork: Store) {
-        let (own, forked) = (&self.state, &fork.state);
+        let own = &self.state;
+        let forked = &fork.state;
         assert_eq!(own.log.len() + fork.last.len(), forked.log.len(), "only the fork was written");
         assert_eq!(own.base.len(), forked.base.len(), "no compaction went on beside a fork");
         assert_eq!(own.compact_revision, forked.compact_revision, "a fork is not compacted");

@@ -77,7 +77,8 @@ impl KeyHasher {
         if is_kept {
             self.keep = Keep::Something;
         }
-        let (pending, tail) = (&mut self.pending, &mut self.tail);
+        let pending = &mut self.pending;
+        let tail = &mut self.tail;
         let start = pending.len();
         tail.clear();
         change.encode_bucket_key(pending);

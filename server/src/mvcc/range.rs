@@ -74,7 +74,8 @@ impl Sort {
         fields: impl Fn(&T) -> (F, &'k [u8]),
     ) {
         let order = |a: &T, b: &T| {
-            let ((a, a_key), (b, b_key)) = (fields(a), fields(b));
+            let (a, a_key) = fields(a);
+            let (b, b_key) = fields(b);
             let order = if self.order == SortOrder::Descend { b.cmp(&a) } else { a.cmp(&b) };
             order.then_with(|| a_key.cmp(b_key))
         };

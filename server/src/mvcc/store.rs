@@ -231,12 +231,14 @@ impl Store {
                 written.add(|| Written::Removed(change.clone()));
             };
             if compaction.advance(&mut self.state, &mut budget, defect, &mut forget) {
-                let (revision, hash) = (compaction.revision(), compaction.hash());
+                let revision = compaction.revision();
+                let hash = compaction.hash();
                 self.compactions.pop_front();
                 self.finish_compaction(revision, hash);
             }
         }
-        let (finished, scheduled) = (self.finished_compact_revision, self.state.compact_revision);
+        let finished = self.finished_compact_revision;
+        let scheduled = self.state.compact_revision;
         assert_eq!(finished, scheduled, "every scheduled compaction is queued until it finishes");
         (budget.spent(), true)
     }

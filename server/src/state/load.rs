@@ -50,7 +50,8 @@ impl Recovered {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
         let mut lessor = lessor.with_defect(config.defect());
         let store = Store::restore(Store::of(config), image, &mut lessor)?;
-        let (membership, alarms) = (Membership::restore(image)?, Alarms::restore(image)?);
+        let membership = Membership::restore(image)?;
+        let alarms = Alarms::restore(image)?;
         let auth = AuthStore::restore(image)?.with_defect(config.defect());
         let state = State { store, lessor, membership, alarms, auth, rows: Some(Vec::new()) };
         Ok(Recovered {
@@ -76,7 +77,8 @@ impl Recovered {
         let covered = entries.iter().take_while(|entry| entry.index <= self.mark.index);
         let changes = covered.filter(|entry| entry.kind == EntryKind::ConfChange);
         for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
-            let (id, kind) = (change.node_id(), change.r#type());
+            let id = change.node_id();
+            let kind = change.r#type();
             let is_removal = kind == ConfChangeType::ConfChangeRemoveNode;
             let listed = self.state.membership.get(MemberId(id));
             if kind == ConfChangeType::ConfChangeUpdateNode || !(is_removal || listed.is_some()) {

@@ -197,7 +197,8 @@ impl State {
     }
 
     fn apply_allowed(&mut self, command: Command, by: &Applier<'_>) -> Applied {
-        let (store, lessor) = (&mut self.store, &mut self.lessor);
+        let store = &mut self.store;
+        let lessor = &mut self.lessor;
         Applied::answer(match command {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::DeepTxn(_) => {
                 let answer = change_keys(store, lessor, &command, by.is_answered);
@@ -244,7 +245,8 @@ impl State {
         if let Err(error) = self.auth.may_log_in(&login.name) {
             return Applied::answer(Err(error));
         }
-        let (token, user) = (Tokens::text(&login.simple_token, by.index), login.name);
+        let token = Tokens::text(&login.simple_token, by.index);
+        let user = login.name;
         let response = pb::AuthenticateResponse { header: self.header(), token: token.clone() };
         let answer = Ok(Response::Auth(AuthResponse::Authenticate(response)));
         Applied::answer(answer).then(Consequence::LoggedIn { token, user })
@@ -286,7 +288,8 @@ impl State {
     ) -> Result<pb::LeaseGrantResponse, ApiError> {
         let ttl = self.lessor.grant(grant.id, grant.ttl, now)?;
         self.record(|| schema::lease_granted(grant.id, ttl, 0));
-        let (header, error) = (self.header(), String::new());
+        let header = self.header();
+        let error = String::new();
         Ok(pb::LeaseGrantResponse { header, id: grant.id, ttl, error })
     }
 
@@ -321,7 +324,8 @@ impl State {
         let keeping =
             if is_kept { CheckpointStorage::InDatabase } else { CheckpointStorage::InMemory };
         for checkpoint in &request.checkpoints {
-            let (id, remaining) = (checkpoint.id, checkpoint.remaining_ttl);
+            let id = checkpoint.id;
+            let remaining = checkpoint.remaining_ttl;
             // A checkpoint for a revoked lease is ignored.
             self.lessor.set_checkpoint(id, remaining, keeping, by.now);
             if is_kept && let Some((ttl, remaining)) = self.lessor.stored(id) {

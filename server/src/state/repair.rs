@@ -57,7 +57,8 @@ impl Repair {
     /// Compares a database with raft's record. Returns `None` if it is right, or has unreadable
     /// rows, which loading it reports.
     pub fn of(image: &DatabaseImage, record: RaftRecord<'_>, config: &Config) -> Option<Repair> {
-        let (stored, mark) = (Membership::restore(image).ok()?, image.mark().ok()?);
+        let stored = Membership::restore(image).ok()?;
+        let mark = image.mark().ok()?;
         let covered = record.entries.partition_point(|entry| entry.index <= mark.index);
         let entries = &record.entries[..covered];
         let conf_state = record.snapshot.conf_state.clone().unwrap_or_default();
@@ -77,7 +78,8 @@ impl Repair {
         let mut repair = Repair::default();
         let ids = stored.members().chain(actual.members()).map(|member| member.id);
         for id in ids.collect::<BTreeSet<_>>() {
-            let (before, after) = (stored.get(id), actual.get(id));
+            let before = stored.get(id);
+            let after = actual.get(id);
             if before == after {
                 continue;
             }
@@ -240,7 +242,8 @@ mod tests {
         };
         let first = MemberChange::Add(voter(1));
         let entries: Vec<_> = [&first].into_iter().chain(changes).zip(1..).map(entry).collect();
-        let (snapshot, v2) = (SnapshotMark::default(), Membership::default());
+        let snapshot = SnapshotMark::default();
+        let v2 = Membership::default();
         let record = RaftRecord { snapshot: &snapshot, v2_members: Some(&v2), entries: &entries };
         let config = Config { max_learners: limit, ..Config::default() };
         image.apply(&Repair::of(&image, record, &config).unwrap_or_default().rows);
@@ -273,7 +276,8 @@ mod tests {
     #[test]
     fn a_changed_learner_limit_does_not_change_the_past() {
         let changes = [MemberChange::Add(learner(2)), MemberChange::Add(learner(3))];
-        let (one, two) = ([voter(1), learner(2)], [voter(1), learner(2), learner(3)]);
+        let one = [voter(1), learner(2)];
+        let two = [voter(1), learner(2), learner(3)];
         check(&repaired(database(3, &one, &[]), &changes, 2), &one);
         check(&repaired(database(3, &two, &[]), &changes, 1), &two);
         let retried = [&changes[..], &[MemberChange::Add(voter(3))]].concat();

@@ -67,7 +67,8 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMark, Bytes), SnapError> {
     }
     let snapshot = raftpb::Snapshot::decode(data)?;
     let metadata = snapshot.metadata.unwrap_or_default();
-    let (index, term) = (metadata.index(), metadata.term());
+    let index = metadata.index();
+    let term = metadata.term();
     let mark = SnapshotMark { index, term, conf_state: metadata.conf_state };
     Ok((mark, snapshot.data.unwrap_or_default()))
 }

@@ -268,7 +268,8 @@ pub fn alternative_names<'c>(certificate: &'c Certificate<'c>) -> &'c [GeneralNa
 
 /// The IP addresses and the DNS names among the subject alternative names.
 pub fn hosts<'c>(certificate: &'c Certificate<'c>) -> (Vec<IpAddr>, Vec<&'c str>) {
-    let (mut addresses, mut names) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut names = Vec::new();
     for name in alternative_names(certificate) {
         match name {
             GeneralName::DNSName(name) => names.push(*name),

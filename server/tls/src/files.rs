@@ -111,7 +111,8 @@ impl Identity {
     /// If the leaf or the key is missing, malformed or of an unsupported type, or they do not
     /// match.
     pub fn parse(chain: &File, key: &File) -> Result<Identity, CredentialError> {
-        let (certificates, path) = (chain.certificates()?, chain.path.clone());
+        let certificates = chain.certificates()?;
+        let path = chain.path.clone();
         let leaf = certificates.first().ok_or_else(|| {
             CredentialError(format!(
                 "{path}: failed to find a certificate in PEM; convert it with `openssl x509`"

@@ -180,7 +180,8 @@ impl Algorithm {
             });
             let mut encoded = sys::CBS { data: key.raw.as_ptr(), len: key.raw.len() };
             let key = sys::EVP_parse_public_key(&mut encoded);
-            let (context, mut options) = (sys::EVP_MD_CTX_new(), null_mut());
+            let context = sys::EVP_MD_CTX_new();
+            let mut options = null_mut();
             let is_valid = !key.is_null()
                 && !context.is_null()
                 && sys::EVP_DigestVerifyInit(context, &mut options, digest, null_mut(), key) == 1
@@ -207,7 +208,8 @@ impl Algorithm {
 
 fn pss_hash(parameters: &Any<'_>) -> Option<Hash> {
     let parameters = RsaSsaPssParams::try_from(parameters).ok()?;
-    let (named, mask) = (parameters.hash_algorithm_oid(), parameters.mask_gen_algorithm().ok()?);
+    let named = parameters.hash_algorithm_oid();
+    let mask = parameters.mask_gen_algorithm().ok()?;
     let hashes = [
         (oid!(2.16.840.1.101.3.4.2.1), 32, Hash::Sha256),
         (oid!(2.16.840.1.101.3.4.2.2), 48, Hash::Sha384),

@@ -28,7 +28,8 @@ fn file(path: &str, content: impl AsRef<[u8]>) -> File {
 
 impl Setup {
     fn new(flags: &[(&str, &str)]) -> Setup {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let roots = Roots::parse(&file("ca.pem", params.self_signed(&key).unwrap().pem())).unwrap();
         let flags: Vec<_> =
@@ -64,7 +65,8 @@ impl Setup {
         let date = |year| date_time_ymd(year, 1, 1).unix_timestamp_nanos() as i64;
         let now = self.years.map(date).map(Wall::from_unix_nanos);
         let policy = &CipherPolicy::of(&self.flags);
-        let (client, server) = (self.identity("client", 1), self.identity("server", 2));
+        let client = self.identity("client", 1);
+        let server = self.identity("server", 2);
         let ends = [
             Session::connect(self.dialed, Some(client), trust(), policy, now[CLIENT]).unwrap(),
             Session::accept(Port::Peers, server, trust(), policy, now[SERVER]).unwrap(),
@@ -136,7 +138,8 @@ fn records_may_be_split_at_every_byte() {
     for version in VERSIONS {
         let [mut client, mut server] = Pair::established(&[version]);
         for index in 0.. {
-            let (mut records, mut received) = (Vec::new(), BytesMut::new());
+            let mut records = Vec::new();
+            let mut received = BytesMut::new();
             client.encrypt(b"one", &mut records).unwrap();
             let first = records.len();
             client.encrypt(b"two", &mut records).unwrap();
@@ -154,7 +157,9 @@ fn records_may_be_split_at_every_byte() {
 #[test]
 fn a_damaged_record_is_answered_with_an_alert() {
     let [mut client, mut server] = Pair::established(&[]);
-    let (mut record, mut alert, mut received) = (Vec::new(), Vec::new(), BytesMut::new());
+    let mut record = Vec::new();
+    let mut alert = Vec::new();
+    let mut received = BytesMut::new();
     client.encrypt(b"hello", &mut record).unwrap();
     record[7] ^= 1;
     server.decrypt(&record, &mut received).unwrap_err();
@@ -166,7 +171,8 @@ fn a_damaged_record_is_answered_with_an_alert() {
 #[test]
 fn data_after_close_notify_ends_the_connection() {
     let [mut client, mut server] = Pair::established(&[]);
-    let (mut record, mut received) = (Vec::new(), BytesMut::new());
+    let mut record = Vec::new();
+    let mut received = BytesMut::new();
     client.close();
     client.encrypt(&[], &mut record).unwrap();
     server.decrypt(&record, &mut received).unwrap();
@@ -182,7 +188,8 @@ fn certificates_are_validated_at_the_given_time() {
 
 #[test]
 fn revoked_clients_and_wrong_hosts_are_rejected() {
-    let (setup, date) = (Setup::new(&[]), date_time_ymd(2000, 1, 1));
+    let setup = Setup::new(&[]);
+    let date = date_time_ymd(2000, 1, 1);
     let entry = RevokedCertParams {
         serial_number: 1.into(),
         revocation_time: date,

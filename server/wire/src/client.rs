@@ -26,7 +26,8 @@ const BACKLOG_MAX: usize = 1 << 16;
 /// Builds the client settings from the server's flags.
 pub fn settings(config: &Config) -> ClientSettings {
     let access = Arc::new(Access::of(&config.flags));
-    let (grpc, defect) = (GrpcSettings::of(config), config.defect());
+    let grpc = GrpcSettings::of(config);
+    let defect = config.defect();
     ClientSettings {
         grpc,
         compressor: Compressor::default(),
@@ -69,8 +70,10 @@ impl ClientConnection {
         offer: PortRole,
         is_secure: bool,
     ) -> ClientConnection {
-        let (caller, speaks) = (Credentials::None, Protocol::Unknown(Vec::new()));
-        let (backlog, health) = (0, Health::Serving);
+        let caller = Credentials::None;
+        let speaks = Protocol::Unknown(Vec::new());
+        let backlog = 0;
+        let health = Health::Serving;
         ClientConnection { number, settings, offer, is_secure, caller, speaks, backlog, health }
     }
 
@@ -231,7 +234,8 @@ impl ClientConnection {
                     Protocol::Grpc(Box::new(grpc))
                 }
                 false if self.offer != PortRole::Grpc => {
-                    let (settings, offer) = (self.settings.clone(), self.offer);
+                    let settings = self.settings.clone();
+                    let offer = self.offer;
                     let http = HttpConnection::new(self.number, settings, offer, self.is_secure);
                     Protocol::Http(Box::new(http))
                 }

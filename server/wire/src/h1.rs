@@ -366,7 +366,8 @@ impl Reader {
                     let Some(line) = lines.next().filter(|line| line.ends_with(b"\n")) else {
                         return unfinished(input, LINE_MAX);
                     };
-                    let (length, is_empty) = (line.len(), line.len() <= 2);
+                    let length = line.len();
+                    let is_empty = line.len() <= 2;
                     input.advance(length);
                     if is_empty { Left::Bytes(0) } else { Left::Trailers }
                 }
@@ -516,7 +517,8 @@ mod tests {
     use super::*;
 
     fn all(reader: &mut Reader, text: &[u8]) -> Result<Vec<Message>, Malformed> {
-        let (mut input, mut messages) = (BytesMut::new(), Vec::new());
+        let mut input = BytesMut::new();
+        let mut messages = Vec::new();
         for byte in text {
             input.extend_from_slice(&[*byte]);
             messages.extend(reader.next(&mut input, 20)?);

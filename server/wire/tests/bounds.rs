@@ -66,7 +66,8 @@ impl Client {
             defect: Default::default(),
         };
         let server = ClientConnection::new(1, settings, PortRole::All, false);
-        let (input, inputs) = (BytesMut::new(), Vec::new());
+        let input = BytesMut::new();
+        let inputs = Vec::new();
         Client { server, input, inputs, stream: 1, before, most: before }
     }
 

@@ -63,7 +63,8 @@ struct Message {
 
 impl Message {
     fn draw(draws: &mut Draws) -> Message {
-        let (fields, parts) = (draws.fields(), draws.parts());
+        let fields = draws.fields();
+        let parts = draws.parts();
         let trailers = if draws.is_one_in(2) { draws.fields() } else { Vec::new() };
         Message { fields, parts, trailers }
     }
@@ -180,7 +181,8 @@ fn answer(connection: &mut Connection, stream: u32, call: &Call, events: &mut Ve
 async fn serve(mut io: DuplexStream, calls: Rc<Vec<Call>>, mut draws: Draws) -> Vec<Received> {
     let streams = if draws.is_one_in(2) { 3 } else { 100 };
     let mut connection = Connection::new(Limits { streams, header_bytes: 1 << 20 });
-    let (mut input, mut events) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut events = Vec::new();
     let mut received: BTreeMap<u32, Received> = BTreeMap::new();
     loop {
         let chunk_bytes = 1 + draws.size(20_000);

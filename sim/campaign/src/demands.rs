@@ -163,7 +163,8 @@ impl Gate {
 
     /// The same, given what [`Choice::test`] said.
     pub fn judge_tests(&self, runs: &mut [RunSummary], test: impl Fn(&str) -> String) -> Verdict {
-        let (reasons, file) = (self.known.reasons(), shown(&self.known.file));
+        let reasons = self.known.reasons();
+        let file = shown(&self.known.file);
         self.demands.enforce(runs, |scenario| {
             let line = failure_name(UNTESTED, &test(scenario));
             let how = format!("`--allow-untested {scenario}`, or the line `{line}` in {file}");

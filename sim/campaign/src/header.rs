@@ -147,7 +147,8 @@ fn server(given: &str) -> Option<ServerBinary> {
     };
     let words: Vec<&str> = given.split_whitespace().collect();
     let [name @ ("etcd" | "detcd"), version, ref rest @ ..] = words[..] else { return None };
-    let (mut sha256, mut origin) = (None, None);
+    let mut sha256 = None;
+    let mut origin = None;
     for word in rest {
         match word.split_once('=')? {
             ("sha256", value) => sha256 = Some(value.to_owned()),
@@ -156,7 +157,8 @@ fn server(given: &str) -> Option<ServerBinary> {
         }
     }
     let is_version = version.starts_with(|it: char| it.is_ascii_digit()) && !version.contains('/');
-    let (name, version) = (name.to_owned(), version.to_owned());
+    let name = name.to_owned();
+    let version = version.to_owned();
     is_version.then_some(ServerBinary { name, version, sha256, origin, path })
 }
 

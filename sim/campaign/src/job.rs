@@ -197,7 +197,8 @@ fn execute<T: Default>(
         Ok(Ok(ran)) => ran,
         Ok(Err(WorldError::Harness(what))) => (broken(&setup, what), T::default()),
         Ok(Err(lack)) => {
-            let (verdict, reason) = (Verdict::Skipped, lack.to_string());
+            let verdict = Verdict::Skipped;
+            let reason = lack.to_string();
             (RunRecord { verdict, reason, ..unrun(&setup) }, T::default())
         }
         Err(panic) => {
@@ -246,7 +247,8 @@ fn judged(
     supervisor: &mut Supervisor<'_>,
 ) -> RunRecord {
     let mut reason = "the run was abandoned".to_owned();
-    let (mut is_abandoned, mut events) = (false, 0u64);
+    let mut is_abandoned = false;
+    let mut events = 0u64;
     let record = run::record(registry(), setup, world, &mut |world, until| {
         events += 1;
         let event = match events.is_multiple_of(EVENTS_PER_LOOK).then(memory::shortage).flatten() {

@@ -25,7 +25,8 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     let limits = files.filter_map(|it| read(&it).trim().parse::<u64>().ok());
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
     let free = limits.map(|it| it.saturating_sub(used)).chain(available).min()?;
-    let (used_mb, free_mb) = (used >> 20, free >> 20);
+    let used_mb = used >> 20;
+    let free_mb = free >> 20;
     // The checkers take up to half as much again as the history.
     (free < used / 2).then(|| {
         format!(

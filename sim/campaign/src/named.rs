@@ -26,7 +26,8 @@ impl Named {
     /// If there is no such script or world, or the script cannot be read.
     pub fn find(named: &str, seed: Option<u64>, world: &WorldOptions) -> Result<Named, Usage> {
         if named == GENERATED {
-            let (drawn, choice) = (seed.ok_or_else(|| without_seed(named))?, Choice::new(world)?);
+            let drawn = seed.ok_or_else(|| without_seed(named))?;
+            let choice = Choice::new(world)?;
             let script = choice.swarm()?.draw(drawn).script;
             return Ok(Named { loaded: Loaded::generated(script), seed, choice });
         }

@@ -41,8 +41,10 @@ impl Counter {
     }
 
     fn increment(&self, count: u64, mod_revision: i64) -> Call {
-        let (key, value) = (Blob::text(KEY), Blob::text(&(count + 1).to_string()));
-        let (operator, target) = (Operator::Equal, Target::Mod(mod_revision));
+        let key = Blob::text(KEY);
+        let value = Blob::text(&(count + 1).to_string());
+        let operator = Operator::Equal;
+        let target = Target::Mod(mod_revision);
         let guard = Compare { key: key.clone(), range_end: Blob::default(), operator, target };
         let compare = self.is_guarded.then_some(guard).into_iter().collect();
         let success = vec![TxnOp::Put(Put { key, value, ..Put::default() })];

@@ -21,7 +21,8 @@ const CLOSING: &str = "\
 
 /// The command line, with this screen as its `-h` and `--help`.
 pub fn command() -> Command {
-    let (cli, mut screen) = (Cli::command(), OPENING.to_owned());
+    let cli = Cli::command();
+    let mut screen = OPENING.to_owned();
     for (job, names) in JOBS {
         screen += &format!("\n{job}:\n");
         for name in names {

@@ -68,7 +68,8 @@ pub fn request_table() -> Table<'static> {
 
 /// The line printed as soon as a failure occurs.
 pub fn at_once(summary: &RunSummary) -> String {
-    let (verdict, seed) = (summary.verdict.name(), summary.seed);
+    let verdict = summary.verdict.name();
+    let seed = summary.seed;
     let signature = match summary.signature.as_str() {
         "" => String::new(),
         signature => format!(" {signature}"),

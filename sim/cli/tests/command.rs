@@ -156,7 +156,8 @@ fn the_seed_option_overrides_the_seed_of_a_plan() {
             [("run", format!("plan-{seed}-small.html")), ("replay", format!("with seed {seed} "))];
         for (command, seed) in shown {
             let output = workdir.run(&[&[command, "plan"], named].concat());
-            let (printed, stderr) = (text(&output.stdout), text(&output.stderr));
+            let printed = text(&output.stdout);
+            let stderr = text(&output.stderr);
             assert_eq!(output.status.code(), Some(7), "{command}: {stderr}");
             assert!(printed.contains(&seed), "{command} {named:?}: {printed}");
         }

@@ -78,7 +78,9 @@ impl Codec {
             Awaited::Items(_) => Purpose::Download,
         };
         self.call = Some((name, Some(awaited)));
-        let (path, fields, body) = (&*path, fields(&options), &*body);
+        let path = &*path;
+        let fields = fields(&options);
+        let body = &*body;
         self.request(Request { purpose, method: "POST", path, fields, body, timeout });
     }
 
@@ -148,7 +150,8 @@ impl Codec {
 }
 
 fn page(path: &str) -> Request<'_> {
-    let (purpose, fields) = (Purpose::Page, Fields::new());
+    let purpose = Purpose::Page;
+    let fields = Fields::new();
     Request { purpose, method: "GET", path, fields, body: "", timeout: None }
 }
 

@@ -150,7 +150,8 @@ mod tests {
         };
         let paths = detcd_wire::grpc::method_paths(CompatVersion::V3_7).filter(is_scripted);
         let mut unseen = Vec::from_iter(paths.map(response_of));
-        let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut names = BTreeSet::new();
         while let Some(message) = unseen.pop() {
             if seen.insert(message.full_name().to_owned()) {
                 names.extend(message.fields().map(|it| kebab_case(it.name())));

@@ -280,7 +280,8 @@ impl Clients {
         request: &Call,
         timeout: Duration,
     ) {
-        let (mut shape, route) = (convert::shape(request), (endpoint, self.protocol(request)));
+        let mut shape = convert::shape(request);
+        let route = (endpoint, self.protocol(request));
         let (call, awaited) = match request {
             Call::Watch(watch) => self.add_watch(sockets, (op, route), watch, &mut shape),
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
@@ -292,9 +293,11 @@ impl Clients {
             _ => (op, Awaited::Reply),
         };
         let connection = self.open_call(sockets, call, route).connection;
-        let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
+        let is_read = request.is_read();
+        let credentials = self.own_credentials.take();
         let is_relayed = matches!(request, Call::Concurrency(_));
-        let (unsent, deadline) = (Some(shape), sockets.now().after(timeout));
+        let unsent = Some(shape);
+        let deadline = sockets.now().after(timeout);
         let pending = Pending { call, is_read, is_relayed, unsent, awaited, deadline, credentials };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((deadline, op, Timer::Timeout)));

@@ -119,7 +119,8 @@ impl Clients {
         watch: &Watch,
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
-        let (mut name, is_shared) = (op, watch.stream > 0);
+        let mut name = op;
+        let is_shared = watch.stream > 0;
         let is_told = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared {
             let known = self.joinable.entry((route.0, watch.stream, watch.require_leader));
@@ -222,13 +223,15 @@ impl Clients {
         response: pb::WatchResponse,
         bytes: u64,
     ) {
-        let (watches, now) = (self.recipients(name, &response), sockets.now());
+        let watches = self.recipients(name, &response);
+        let now = sockets.now();
         let stream = self.stream(name).expect("it has just received this");
         if response.created && stream.answered(&response) {
             sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
         }
         watches.iter().for_each(|op| self.kept.add(*op, || response.encode_to_vec()));
-        let (header, has_ended) = (convert::header(response.header), response.canceled);
+        let header = convert::header(response.header);
+        let has_ended = response.canceled;
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
         for (&op, message) in watches.iter().zip(messages) {
             let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
@@ -246,7 +249,8 @@ impl Clients {
     /// Requests progress on a watch if it has been idle for long enough.
     pub(super) fn request_progress(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let Some(watch) = self.watch(op) else { return };
-        let (now, mut due) = (sockets.now(), watch.last.0.after(watch.progress_after));
+        let now = sockets.now();
+        let mut due = watch.last.0.after(watch.progress_after);
         if due <= now {
             due = now.after(watch.progress_after);
             let name = self.pending[&op].call;

@@ -67,7 +67,8 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     replace_ipv6(deployment);
     for member in &mut deployment.members {
         for flag in LISTENING {
-            let (mut seen, given) = (BTreeSet::new(), member.list(flag));
+            let mut seen = BTreeSet::new();
+            let given = member.list(flag);
             let is_tcp = |url: &&String| {
                 !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err()
             };
@@ -185,7 +186,8 @@ fn share_loopback(deployment: &mut Deployment) {
 impl Deployment {
     /// The names and addresses that several members have in their URLs.
     pub fn shared_hosts(&self) -> BTreeSet<String> {
-        let (all, mut seen) = (self.members.iter().flat_map(Member::hosts), BTreeSet::new());
+        let all = self.members.iter().flat_map(Member::hosts);
+        let mut seen = BTreeSet::new();
         all.filter(|host| url::is_routable(host) && !seen.insert(host.clone())).collect()
     }
 }

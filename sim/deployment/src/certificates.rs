@@ -63,7 +63,8 @@ fn common_name(name: &X509Name<'_>) -> String {
 
 fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     let named = |name: &X509Name<'_>| (Identity(name.as_raw().to_vec(), None), common_name(name));
-    let (mut subject, mut issuer) = (named(it.subject()), named(it.issuer()));
+    let mut subject = named(it.subject());
+    let mut issuer = named(it.issuer());
     let read = Some((file.to_owned(), it.validity().not_after.timestamp() - now_s));
     let mut certificate =
         Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };

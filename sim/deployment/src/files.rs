@@ -168,7 +168,8 @@ impl Files {
 
 /// Reads one byte at a time, so that no byte of a key is ever fetched.
 fn before_private_key(mut file: File) -> std::io::Result<Vec<u8>> {
-    let (mut bytes, mut next) = (Vec::new(), [0]);
+    let mut bytes = Vec::new();
+    let mut next = [0];
     while file.read(&mut next)? == 1 {
         bytes.push(next[0]);
         if bytes.ends_with(KEY_BEGINS.as_bytes()) {

@@ -55,7 +55,8 @@ impl Member {
 
     /// The unit, and then its environment files.
     fn unit_files(&self) -> Vec<(String, String)> {
-        let (mut unit, mut files) = ("[Service]\n".to_owned(), Vec::new());
+        let mut unit = "[Service]\n".to_owned();
+        let mut files = Vec::new();
         let mut variables =
             Vec::from_iter(self.given_as(Source::Variable).chain(&self.launcher.tool_variables));
         for (here, on_host) in &self.launcher.environment_files {

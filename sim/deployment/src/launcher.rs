@@ -88,7 +88,8 @@ impl Probe {
         let [delay, period, timeout] = [self.delay, self.period, self.timeout].map(show_duration);
         let startup = if self.is_startup { " startup" } else { "" };
         let port = if self.is_on_metrics_port { " metrics-port" } else { "" };
-        let (path, failures) = (quoted(&self.path), self.failures);
+        let path = quoted(&self.path);
+        let failures = self.failures;
         format!(
             "http-probe {host} path={path}{startup}{port} delay={delay} period={period} \
              timeout={timeout} failures={failures}"

@@ -98,7 +98,8 @@ impl Member {
 
     /// The size in bytes of the volume with its data, if that is known.
     pub fn capacity(&self) -> Option<u64> {
-        let (data, claims) = (self.get("data-dir")?, &self.container.as_ref()?.capacities);
+        let data = self.get("data-dir")?;
+        let claims = &self.container.as_ref()?.capacities;
         claims.iter().find(|(at, _)| data.starts_with(at)).map(|(_, bytes)| *bytes)
     }
 
@@ -203,7 +204,9 @@ impl Member {
         {
             value.clone_into(&mut known.value);
         } else {
-            let (place, name, value) = (self.place.clone(), flag.to_owned(), value.to_owned());
+            let place = self.place.clone();
+            let name = flag.to_owned();
+            let value = value.to_owned();
             self.given.push(Setting { place, source: Source::Flag, name, value });
         }
     }

@@ -41,7 +41,8 @@ pub fn complete(deployment: &mut Deployment, size: Option<usize>) -> Result<(), 
     deployment
         .members
         .sort_by_key(|member| (member.joins(), position(member).unwrap_or(usize::MAX)));
-    let (named, size) = (deployment.members.len(), size.unwrap_or(deployment.members.len()));
+    let named = deployment.members.len();
+    let size = size.unwrap_or(deployment.members.len());
     if size < named {
         return pattern
             .place
@@ -53,7 +54,8 @@ pub fn complete(deployment: &mut Deployment, size: Option<usize>) -> Result<(), 
             .refuse("--members does not apply to a StatefulSet: change its replicas");
     }
     for number in named + 1..=size {
-        let (name, own) = (format!("{}{number}", stem(&pattern.name())), pattern.peer_url());
+        let name = format!("{}{number}", stem(&pattern.name()));
+        let own = pattern.peer_url();
         let host = match url::host(&own) {
             host if !url::is_routable(host) => {
                 return pattern.place.refuse(format!(
@@ -110,7 +112,8 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
 fn name_hosts(deployment: &mut Deployment) {
     for member in &mut deployment.members {
         if member.written().iter().any(|it| it.value.contains(THIS_HOST)) {
-            let (listed, own) = (member.listed(), member.peer_url());
+            let listed = member.listed();
+            let own = member.peer_url();
             let entry = listed.iter().find(|(_, url)| *url == own).or(listed.first());
             let name = entry.map(|(name, _)| name.clone()).filter(|it| !it.contains(THIS_HOST));
             let name = name.unwrap_or_else(|| "host1".to_owned());

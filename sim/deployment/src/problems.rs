@@ -75,7 +75,8 @@ fn shadowed(member: &Member) -> Vec<Problem> {
 fn malformed(member: &Member) -> Vec<Problem> {
     let mut all = Vec::new();
     for setting in member.written().into_iter().filter(|it| is_flag(&it.flag())) {
-        let (flag, name) = (setting.flag(), setting.spelled());
+        let flag = setting.flag();
+        let name = setting.spelled();
         let (what, title, value) = match (setting.value.split_once(" #"), bytes(&setting.value)) {
             (Some((value, _)), _) => (
                 "has a comment, which systemd takes as part of the value",
@@ -103,8 +104,8 @@ fn malformed(member: &Member) -> Vec<Problem> {
 fn hasty(member: &Member) -> Option<Problem> {
     let number =
         |flag, default| member.get(flag).map_or(Some(default), |it| it.parse::<u64>().ok());
-    let (heartbeat, election) =
-        (number("heartbeat-interval", 100)?, number("election-timeout", 1_000)?);
+    let heartbeat = number("heartbeat-interval", 100)?;
+    let election = number("election-timeout", 1_000)?;
     let longer = heartbeat.saturating_mul(10).to_string();
     let remedy = Remedy::new(
         format!("Set election-timeout to {longer}."),
@@ -117,7 +118,9 @@ fn hasty(member: &Member) -> Option<Problem> {
 /// What is wrong with a member's `initial-cluster`.
 fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
     const FLAG: &str = "initial-cluster";
-    let (listed, name, own) = (member.listed(), member.name(), member.peer_url());
+    let listed = member.listed();
+    let name = member.name();
+    let own = member.peer_url();
     let entry = listed.iter().find(|(listed, _)| *listed == name).map(|(_, url)| url);
     let is_address =
         |it: &str| url::host(it).parse::<Ipv4Addr>().is_ok() || url::host(it) == "localhost";
@@ -202,7 +205,8 @@ fn listener(member: &Member, advertised: &str) -> String {
 }
 
 fn deaf(member: &Member) -> Option<Problem> {
-    let (flag, own) = ("listen-peer-urls", member.peer_url());
+    let flag = "listen-peer-urls";
+    let own = member.peer_url();
     let is_deaf = member.listed().len() > 1
         && url::is_routable(url::host(&own))
         && !serves(member, flag, &own);
@@ -227,7 +231,8 @@ fn refused(member: &Member) -> Option<Problem> {
 
 /// Clients that sync their endpoints dial each URL that a member advertises.
 fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
-    let (flag, listen) = ("advertise-client-urls", "listen-client-urls");
+    let flag = "advertise-client-urls";
+    let listen = "listen-client-urls";
     let is_of_other = |host: &str| {
         host != url::host(&member.peer_url())
             && members.iter().any(|it| url::host(&it.peer_url()) == host)
@@ -330,7 +335,8 @@ fn contained(member: &Member) -> Vec<Problem> {
 
 /// What keeps two members from forming a cluster.
 fn between(member: &Member, other: &Member) -> Option<Problem> {
-    let (name, token) = (other.name(), "initial-cluster-token");
+    let name = other.name();
+    let token = "initial-cluster-token";
     if !member.joins() && !other.joins() && member.get(token) != other.get(token) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);

@@ -146,12 +146,13 @@ impl Deployment {
             } else {
                 format!(" usages={}", it.usages.join(","))
             };
-            let (by, expires) = (&self.authorities[it.issuer].name, expires(it.read.as_ref()));
+            let by = &self.authorities[it.issuer].name;
+            let expires = expires(it.read.as_ref());
             lines.push(format!("certificate {host} file={path} key={key} by={by} cn={cn} names={names}{usages}{expires}"));
         }
         for it in &member.trusted {
-            let (path, names) =
-                (quoted_if_needed(&it.path), self.named(it.authorities.iter().copied()));
+            let path = quoted_if_needed(&it.path);
+            let names = self.named(it.authorities.iter().copied());
             lines.push(format!("trust {host} file={path} authorities={names}"));
         }
         lines
@@ -189,7 +190,8 @@ impl Deployment {
 
     /// A member as it must be configured for its first start.
     fn at_first(&self, index: usize) -> Member {
-        let (mut member, founders) = (self.members[index].clone(), self.founders());
+        let mut member = self.members[index].clone();
+        let founders = self.founders();
         let size = founders.max(index + 1);
         if member.joins() && member.listed().len() != size {
             member.set(LISTED, &initial_cluster(&self.members[..size]));
@@ -212,8 +214,11 @@ impl Deployment {
     /// The statements that create the cluster, and leave each member configured as its file says.
     /// A member has the time `within` to become ready.
     pub fn first_start(&self, within: Duration) -> Vec<String> {
-        let (within, founders) = (show_duration(within), self.founders());
-        let (mut lines, mut undone, mut started) = (Vec::new(), Vec::new(), Vec::new());
+        let within = show_duration(within);
+        let founders = self.founders();
+        let mut lines = Vec::new();
+        let mut undone = Vec::new();
+        let mut started = Vec::new();
         for (index, (host, member)) in self.hosts().enumerate() {
             lines.extend(member.change_to(&host, &self.at_first(index)));
             undone.extend(self.at_first(index).change_to(&host, member));

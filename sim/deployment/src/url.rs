@@ -28,7 +28,8 @@ pub fn is_routable(host: &str) -> bool {
 /// Replaces each `old` that is not part of a longer word or number. All are replaced at once.
 pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
     let is_word = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
-    let (mut replaced, mut rest) = (String::new(), text);
+    let mut replaced = String::new();
+    let mut rest = text;
     while let Some(next) = rest.chars().next() {
         let is_inside = is_word(text[..text.len() - rest.len()].chars().next_back());
         let fits = |old: &str| rest.strip_prefix(old).is_some_and(|it| !is_word(it.chars().next()));

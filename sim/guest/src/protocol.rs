@@ -553,7 +553,8 @@ impl Batch {
 /// Reads one batch into `buffer`, and returns its messages; `None` once `read` returns no bytes.
 /// Nothing may follow the batch before it is answered.
 pub fn receive(buffer: &mut Vec<u8>, mut read: impl FnMut(&mut [u8]) -> usize) -> Option<&[u8]> {
-    let (mut filled, mut wanted) = (0, HEAD);
+    let mut filled = 0;
+    let mut wanted = HEAD;
     while filled < wanted {
         buffer.resize(buffer.len().max(wanted).max(64 << 10), 0);
         filled += Some(read(&mut buffer[filled..])).filter(|count| *count > 0)?;

@@ -28,7 +28,8 @@ pub struct Queue<E> {
 
 impl<E> Default for Queue<E> {
     fn default() -> Queue<E> {
-        let (slots, free) = (Vec::new(), Vec::new());
+        let slots = Vec::new();
+        let free = Vec::new();
         Queue { keys: Default::default(), slots, free, scheduled: 0, now: 0 }
     }
 }

@@ -217,7 +217,8 @@ pub trait Draw: RngCore {
     fn by_rank(&mut self, n: u64) -> u64 {
         let doublings = u64::from(u64::BITS - n.leading_zeros());
         let doubling = self.below(doublings);
-        let (first, end) = ((1 << doubling) - 1, ((2 << doubling) - 1).min(n));
+        let first = (1 << doubling) - 1;
+        let end = ((2 << doubling) - 1).min(n);
         first + self.below(end - first)
     }
 

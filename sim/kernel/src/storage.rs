@@ -63,7 +63,8 @@ impl Storage {
 
     /// When the process is to crash, once its operation is issued. The other lane may delay it.
     fn crash_time(&self) -> Option<u64> {
-        let (side, (Time(begins), Time(ends))) = (self.crash_point?.side, self.disk.awaited()?);
+        let side = self.crash_point?.side;
+        let (Time(begins), Time(ends)) = self.disk.awaited()?;
         Some(match side {
             Side::Before => begins,
             Side::Within => begins + (ends - begins) / 2,
@@ -72,7 +73,8 @@ impl Storage {
     }
 
     pub fn effects(&self) -> EffectCounts {
-        let (counts, mut effects) = (self.disk.fault_counts(), EffectCounts::default());
+        let counts = self.disk.fault_counts();
+        let mut effects = EffectCounts::default();
         for (effect, count) in [
             (FaultEffect::OperationSlowed, counts.slowed),
             (FaultEffect::OperationRefused, counts.refused),
@@ -143,7 +145,8 @@ impl<M, T> Kernel<M, T> {
         if !self.runs(id, incarnation) || !storage.is_crashing {
             return None;
         }
-        let (point, at) = (storage.crash_point?, storage.crash_time()?);
+        let point = storage.crash_point?;
+        let at = storage.crash_time()?;
         if at > self.now {
             self.queue.push(at, Scheduled::Crash(id, incarnation));
             return None;

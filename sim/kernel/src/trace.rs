@@ -162,7 +162,8 @@ mod tests {
     #[test]
     fn the_first_difference_is_found() {
         let lines = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let (one, other) = (lines("a b c"), lines("a x c d"));
+        let one = lines("a b c");
+        let other = lines("a x c d");
         assert_eq!(first_difference(&one, &other), Some((2, Some("b"), Some("x"))));
         assert_eq!(first_difference(&one, &lines("a b")), Some((3, Some("c"), None)));
         assert_eq!(first_difference(&one, &one), None);

@@ -46,7 +46,9 @@ impl World {
         kernel.listen(SERVER, ADDRESS, 0).expect("it is free");
         let socket = kernel.connect(CLIENT, ADDRESS.to_owned(), 0);
         let (requests, messages, diary, echoed) = Default::default();
-        let (is_writing, skips_sync, closed) = (false, false, None);
+        let is_writing = false;
+        let skips_sync = false;
+        let closed = None;
         let mut world = World {
             kernel,
             requests,
@@ -238,7 +240,8 @@ fn loss_delays_and_total_loss_resets() {
 fn only_unordered_messages_are_duplicated_and_reordered() {
     let received = |send: fn(&mut World, u32)| {
         let mut world = World::new(1);
-        let (duplicate_per_10k, reorder_per_10k) = (3_000, 3_000);
+        let duplicate_per_10k = 3_000;
+        let reorder_per_10k = 3_000;
         let harsh = LinkQuality { duplicate_per_10k, reorder_per_10k, ..LinkQuality::LAN };
         world.kernel.set_quality(CLIENT, SERVER, Some(&harsh));
         (0..50).for_each(|number| send(&mut world, number));

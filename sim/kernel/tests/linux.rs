@@ -85,7 +85,8 @@ impl Pair {
     /// The milliseconds until so many bytes are sent and answered.
     fn exchange(&mut self, bytes: u64) -> u64 {
         let begun = self.kernel.now();
-        let (mut written, mut read) = (0, 0);
+        let mut written = 0;
+        let mut read = 0;
         loop {
             written += self.write(bytes - written);
             let Event::Bytes(socket, piece) = self.next().expect("it goes on") else { continue };

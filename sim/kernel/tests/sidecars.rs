@@ -51,7 +51,8 @@ fn a_kill_leaves_the_files_and_operations_of_the_other_process_alone() {
 fn a_crash_point_counts_its_own_operations_and_a_power_loss_ends_both() {
     for (cuts_power, left) in [(false, vec![SERVER]), (true, Vec::new())] {
         let mut kernel = kernel(1);
-        let (kinds, side) = (&[OperationKind::Write], Side::Within);
+        let kinds = &[OperationKind::Write];
+        let side = Side::Within;
         kernel.set_crash_point(
             SIDECAR,
             Some(CrashPoint { kinds, count: 1, side, cuts_power, names_only: false }),

@@ -99,7 +99,8 @@ impl Template {
     /// The script of a seed.
     pub fn of_seed(&self, seed: u64) -> Script {
         let streams = Streams::new(seed);
-        let (mut choices, mut sizes) = (streams.stream("choices"), streams.stream("choices/size"));
+        let mut choices = streams.stream("choices");
+        let mut sizes = streams.stream("choices/size");
         self.draw(&mut |decision, count| {
             let stream = if decision == Decision::Size { &mut sizes } else { &mut choices };
             stream.below(count as u64) as usize
@@ -108,7 +109,8 @@ impl Template {
 
     /// The sizes of its cluster, as `size=` lists them.
     pub fn sizes(&self) -> Vec<usize> {
-        let (mut sizes, mut listed) = (Vec::new(), 1);
+        let mut sizes = Vec::new();
+        let mut listed = 1;
         while sizes.len() < listed {
             let lines = self.expand(&mut |decision, count| match decision {
                 Decision::Size => {
@@ -129,9 +131,10 @@ impl Template {
     /// The script with the number `nth` in a series that covers the choices in [`Pairs`]. The first
     /// has all optional lines. `size` is an index into [`Template::sizes`].
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
-        let (mut pairs, mut random) =
-            (Pairs::new(series.stream("pairs")), series.stream("repeats"));
-        let (mut numbers, mut made) = (BTreeMap::new(), BTreeSet::new());
+        let mut pairs = Pairs::new(series.stream("pairs"));
+        let mut random = series.stream("repeats");
+        let mut numbers = BTreeMap::new();
+        let mut made = BTreeSet::new();
         let mut pick = |row: u32, decision, count: usize| match decision {
             Decision::Size => size % count,
             // In a group that is repeated, only the first round counts.
@@ -170,7 +173,8 @@ impl Template {
 
     /// One script for each alternative, in which all unrelated choices take their first.
     fn samples(&self) -> Result<Vec<Script>, Vec<SyntaxError>> {
-        let (mut samples, mut seen) = (Vec::new(), BTreeSet::from([Decision::Unused]));
+        let mut samples = Vec::new();
+        let mut seen = BTreeSet::from([Decision::Unused]);
         let mut pending = VecDeque::from([BTreeMap::new()]);
         while let Some(fixed) = pending.pop_front() {
             samples.push(self.script(&mut |decision, count| {
@@ -202,7 +206,8 @@ impl Template {
     }
 
     fn expand(&self, pick: Pick<'_>) -> Vec<Chosen> {
-        let (mut expanded, mut members) = (Vec::new(), Vec::new());
+        let mut expanded = Vec::new();
+        let mut members = Vec::new();
         // Otherwise the run draws the size, as it does for a plain script.
         let needs_members =
             self.profile().is_some() || self.source.lines.iter().any(SourceLine::names_members);
@@ -213,7 +218,8 @@ impl Template {
                 for line in lines.iter_mut().filter(|it| needs_members && is_cluster(&it.text)) {
                     members = resize(&mut line.text, pick);
                 }
-                let (all, once) = (members.join(" "), [EACH.to_owned()]);
+                let all = members.join(" ");
+                let once = [EACH.to_owned()];
                 let has_each = lines.iter().any(|line| line.text.contains(EACH));
                 for member in if has_each && !all.is_empty() { &members[..] } else { &once } {
                     expanded.extend(lines.iter().cloned().map(|line| Chosen {
@@ -296,7 +302,8 @@ impl fmt::Display for Template {
         let parsed = samples.iter().flat_map(|it| &it.lines).filter(|it| it.repeat.is_none());
         let parsed: BTreeMap<_, _> =
             parsed.filter_map(|line| Some((line.number, line.statement.as_ref()?))).collect();
-        let (mut lines, mut depth) = (Vec::new(), 0_usize);
+        let mut lines = Vec::new();
+        let mut depth = 0_usize;
         for line in &self.source.lines {
             let is_fixed = line.is_literal() && !is_cluster(&line.text);
             let statement = parsed.get(&line.number).filter(|_| is_fixed);

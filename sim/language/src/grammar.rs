@@ -29,7 +29,8 @@ pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
     let rule = |name: &str, regex: &str| json!({"name": format!("{name}.detsim"), "match": regex});
     let variable = rule("variable.other", r"\$\{[^}]*\}");
     let number = rule("constant.numeric", &format!(r"{START}{NUMBER}(?:\.\.{NUMBER})?{END}"));
-    let (choice, control) = (scope("keyword.operator.choice"), scope("keyword.control"));
+    let choice = scope("keyword.operator.choice");
+    let control = scope("keyword.control");
     json!({
         "name": "detsim scenario",
         "scopeName": "source.detsim",

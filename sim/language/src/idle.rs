@@ -91,7 +91,8 @@ impl Waiting<'_> {
         for (at, nemesis) in std::mem::take(&mut self.nemeses) {
             let first = self.first_strike(nemesis);
             if first >= time && !self.is_plan {
-                let (kind, first) = (&nemesis.kind, show_duration(first));
+                let kind = &nemesis.kind;
+                let first = show_duration(first);
                 let sooner = format!("{}..{}", show_duration(time / 4), show_duration(time / 2));
                 let what = format!(
                     "`nemesis {kind}` never fires, because it waits at least {first} and {run} \

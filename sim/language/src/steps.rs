@@ -31,7 +31,8 @@ struct Open {
 impl Script {
     /// The statements in the order of execution.
     pub fn steps(&self) -> Vec<Step<'_>> {
-        let (mut steps, mut open) = (Vec::new(), Vec::<Open>::new());
+        let mut steps = Vec::new();
+        let mut open = Vec::<Open>::new();
         let mut next = 0;
         while let Some(line) = self.lines.get(next) {
             next += 1;

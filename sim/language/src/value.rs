@@ -94,7 +94,8 @@ impl ValueType {
             ValueType::Duration => duration(text).map(Value::Duration),
             ValueType::Span => match text.split_once("..") {
                 Some((low, high)) => {
-                    let (low, high) = (duration(low)?, duration(high)?);
+                    let low = duration(low)?;
+                    let high = duration(high)?;
                     (low <= high).then_some(Value::Span(low, high))
                 }
                 None => duration(text).map(|both| Value::Span(both, both)),

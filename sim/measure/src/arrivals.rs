@@ -32,14 +32,16 @@ impl Arrivals {
         let (Some((from, to)), (first, last)) = (self.ramp, self.rates) else {
             return self.rates.0;
         };
-        let (done, all) = (self.at.min(to).since(from).as_nanos(), to.since(from).as_nanos());
+        let done = self.at.min(to).since(from).as_nanos();
+        let all = to.since(from).as_nanos();
         ((u128::from(first) * (all - done) + u128::from(last) * done) / all) as u64
     }
 
     /// When the next request is due. Time is divided into one interval for each request, so the
     /// rate is exact. `below` chooses a place in an interval of so many nanoseconds.
     pub fn next(&mut self, below: impl FnOnce(u64) -> u64) -> Time {
-        let (begins, interval) = (self.at.0, (1_000_000_000 / self.rate()).max(1));
+        let begins = self.at.0;
+        let interval = (1_000_000_000 / self.rate()).max(1);
         self.at = Time(begins + interval);
         Time(begins + below(interval))
     }

@@ -40,7 +40,8 @@ pub fn read(text: &str) -> Result<Syncs, String> {
     let mut percentiles: Vec<(u32, u64)> = Vec::new();
     for (share, nanos) in points {
         let unit = 10_u64.pow((nanos as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
-        let (share, nanos) = ((share * ALL).round() as u32, nanos as u64 / unit * unit);
+        let share = (share * ALL).round() as u32;
+        let nanos = nanos as u64 / unit * unit;
         match percentiles.last() {
             Some((last, _)) if *last >= share => {}
             last => percentiles.push((share, nanos.max(last.map_or(0, |it| it.1)))),
@@ -100,7 +101,10 @@ fn of_metrics(page: &str) -> Result<Points, String> {
         return Err(format!("it has {HISTOGRAM} more than once: scrape one member, once"));
     }
     // Syncs are taken to be spread evenly within a bucket. The last bucket has no upper bound.
-    let (mut points, mut lower, mut below, mut above_first) = (Vec::new(), 0.0, 0.0, 0.0);
+    let mut points = Vec::new();
+    let mut lower = 0.0;
+    let mut below = 0.0;
+    let mut above_first = 0.0;
     for (upper, count) in buckets {
         let upper = if upper.is_finite() { upper } else { 2.0 * lower };
         if count > below {

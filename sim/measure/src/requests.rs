@@ -88,8 +88,10 @@ pub struct Interval {
 impl Interval {
     /// Summarizes requests; `None` if none was due.
     pub fn of(at: u64, requests: &Requests) -> Option<Interval> {
-        let (offered, achieved) = (requests.offered()?, requests.achieved()?);
-        let (p50, p99) = (requests.latencies.median()?, requests.latencies.p99()?);
+        let offered = requests.offered()?;
+        let achieved = requests.achieved()?;
+        let p50 = requests.latencies.median()?;
+        let p99 = requests.latencies.p99()?;
         Some(Interval { at, offered, achieved, p50, p99 })
     }
 }

@@ -127,7 +127,8 @@ pub fn search<E>(
     let (least, most) = rates.into_inner();
     let up = |rate: u64, factor: f64| ((rate as f64 * factor) as u64).max(rate + 1);
     let down = |rate: u64, factor: f64| ((rate as f64 / factor).ceil() as u64).min(rate - 1);
-    let (mut holds, mut fails) = (None, None);
+    let mut holds = None;
+    let mut fails = None;
     let mut rate = if up(guess, PRECISION) >= most { most } else { guess.max(least) };
     let mut stride = PRECISION;
     loop {
@@ -176,7 +177,8 @@ mod tests {
             let mut arrivals = Arrivals::new((rate, rate), Time::ZERO);
             let due = std::iter::repeat_with(|| arrivals.next(&mut below).0);
             let due = Vec::from_iter(due.take_while(|at| *at < ends));
-            let (mut requests, mut free) = (Vec::new(), 0);
+            let mut requests = Vec::new();
+            let mut free = 0;
             while let waiting @ [first, ..] = &due[requests.len()..] {
                 free = free.max(*first);
                 let count = waiting.partition_point(|at| *at <= free).min(self.batch);

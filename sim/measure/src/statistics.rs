@@ -24,9 +24,12 @@ impl Estimate {
     pub fn of(samples: &[f64]) -> Option<Estimate> {
         let mut sorted = samples.to_vec();
         sorted.sort_unstable_by(f64::total_cmp);
-        let (count, last) = (sorted.len(), sorted.len().checked_sub(1)?);
+        let count = sorted.len();
+        let last = sorted.len().checked_sub(1)?;
         // The number of samples below the true median is binomial. Logarithms cannot underflow.
-        let (mut ln_chance, mut tail, mut outside) = (count as f64 * 0.5_f64.ln(), 0.0, 0_usize);
+        let mut ln_chance = count as f64 * 0.5_f64.ln();
+        let mut tail = 0.0;
+        let mut outside = 0_usize;
         while tail + ln_chance.exp() <= ALPHA / 2.0 {
             tail += ln_chance.exp();
             ln_chance += ((count - outside) as f64 / (outside + 1) as f64).ln();
@@ -81,8 +84,10 @@ fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
     all.sort_unstable_by(f64::total_cmp);
     // Twice the rank, so that the mean rank of equal samples is a whole number.
     let rank = |it: &f64| all.partition_point(|x| x < it) + all.partition_point(|x| x <= it) + 1;
-    let (sum, expected) = (b.iter().map(rank).sum::<usize>(), b.len() * (all.len() + 1));
-    let (distance, ranks) = (sum.abs_diff(expected), Vec::from_iter(all.iter().map(rank)));
+    let sum = b.iter().map(rank).sum::<usize>();
+    let expected = b.len() * (all.len() + 1);
+    let distance = sum.abs_diff(expected);
+    let ranks = Vec::from_iter(all.iter().map(rank));
     let p_value = match distance {
         0 => 1.0,
         _ if all.len() <= EXACT_MAX => {
@@ -191,7 +196,8 @@ mod tests {
 
     #[test]
     fn three_samples_are_too_few_and_ten_show_a_shift() {
-        let (low, high) = (numbers(0..10), numbers(8..18));
+        let low = numbers(0..10);
+        let high = numbers(8..18);
         assert_eq!(compare(&[(&low[..3], &high[..3])]), [Difference::TooFewSamples]);
         let differences = compare(&[(&low, &high), (&high, &low), (&low, &low)]);
         assert_eq!(differences, [Difference::Higher, Difference::Lower, Difference::NotShown]);

@@ -95,7 +95,8 @@ mod tests {
             origin: None,
             path: Some(format!("/{cpu}/{sha256:?}").into()),
         };
-        let (world, cpu) = ("sandbox".to_owned(), Some(cpu.to_owned()));
+        let world = "sandbox".to_owned();
+        let cpu = Some(cpu.to_owned());
         Environment { world, servers: vec![server], cpu, ..Environment::default() }
     }
 

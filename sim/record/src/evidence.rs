@@ -154,8 +154,10 @@ impl MemberLog {
         });
         let mut text = String::new();
         for line in notice.iter().chain(&self.lines) {
-            let (level, message) = (serde_json::json!(line.level), Value::from(&*line.message));
-            let (seconds, micros) = (line.at.0 / 1_000_000_000, line.at.0 / 1_000 % 1_000_000);
+            let level = serde_json::json!(line.level);
+            let message = Value::from(&*line.message);
+            let seconds = line.at.0 / 1_000_000_000;
+            let micros = line.at.0 / 1_000 % 1_000_000;
             let _ = write!(text, r#"{{"level":{level},"ts":{seconds}.{micros:06},"msg":{message}"#);
             for (name, value) in &line.fields {
                 let list = serde_json::from_str(value).ok().filter(Value::is_array);

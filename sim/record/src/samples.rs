@@ -73,7 +73,8 @@ impl History {
     }
 
     pub fn delete(&mut self, client: u32, at: u64, key: &str, end: &str) -> OpId {
-        let (key, range_end) = (Blob::text(key), Blob::text(end));
+        let key = Blob::text(key);
+        let range_end = Blob::text(end);
         let member = client as usize % self.run.history.members.len();
         let call = Call::DeleteRange(DeleteRange { key, range_end, prev_kv: false });
         self.invoke(client, member, at, call)
@@ -188,7 +189,8 @@ impl History {
     pub fn entry(&mut self, at: u64, index: u64, term: u64, revision: i64, op: Option<OpId>) {
         let call = op.map(|op| self.run.history.operations[op.0 as usize].call.clone());
         let command = call.map_or(Command::TermStart, Command::Client);
-        let (at, cluster) = (ms(at), 9);
+        let at = ms(at);
+        let cluster = 9;
         self.run.internals.committed.push(Committed {
             at,
             cluster,

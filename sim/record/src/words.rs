@@ -126,7 +126,8 @@ pub fn call(call: &Call) -> String {
         Call::Concurrency(requested) => {
             let value = requested.value().map(|value| format!(" = {}", blob(value)));
             let lease = requested.contender().map(|it| format!(" lease {}", it.lease));
-            let (value, lease) = (value.unwrap_or_default(), lease.unwrap_or_default());
+            let value = value.unwrap_or_default();
+            let lease = lease.unwrap_or_default();
             format!("{} {}{value}{lease}", requested.word(), blob(requested.name()))
         }
         Call::Foreign { what } => what.clone(),

@@ -179,7 +179,8 @@ impl Spelling<'_> {
 
     fn lacks(&self, what: &str) -> ServerError {
         let role = self.compat.as_ref().map(|(_, compat)| format!(" as etcd {compat}"));
-        let (version, role) = (&self.server.version, role.unwrap_or_default());
+        let version = &self.server.version;
+        let role = role.unwrap_or_default();
         Unsupported(format!("start {version}{role}, which lacks the {what}"))
     }
 }

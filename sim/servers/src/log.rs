@@ -186,7 +186,11 @@ pub fn role(
         [.., "lost", "leader", _] => (before?.identity, before?.role, 0),
         _ => return None,
     };
-    let (at, cluster, vote, commit, last_index) = (line.at, 0, 0, 0, 0);
+    let at = line.at;
+    let cluster = 0;
+    let vote = 0;
+    let commit = 0;
+    let last_index = 0;
     Some(RaftState {
         at,
         cluster,

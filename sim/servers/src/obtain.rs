@@ -58,7 +58,8 @@ fn script(
     let output = output.map_err(|error| {
         ServerError::Unusable(format!("looking for etcd {release} requires bash: {error}"))
     })?;
-    let (printed, label) = (String::from_utf8_lossy(&output.stdout), format!("etcd-{release}="));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let label = format!("etcd-{release}=");
     let server = printed.lines().find_map(|line| line.strip_prefix(&label));
     Ok((server.map(PathBuf::from), output.status.code()))
 }

@@ -61,10 +61,8 @@ fn spoil_value(history: &mut History) {
 
 #[test]
 fn an_error_that_asserts_something_must_be_true() {
-    let (future, compacted) = (
-        "mvcc: required revision is a future revision",
-        "mvcc: required revision has been compacted",
-    );
+    let future = "mvcc: required revision is a future revision";
+    let compacted = "mvcc: required revision has been compacted";
     is_found("put k a\nput k b\nget k rev=2 serializable", "wrong-refusal", fails(future));
     is_found("put k a\ncompact\nget k serializable", "wrong-refusal", fails(compacted));
     for text in [
@@ -500,7 +498,8 @@ fn a_narrow_usual_link_excuses_a_hang_only_while_it_is_busy() {
 
 #[test]
 fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
-    let (one, two) = ("n1=${n1.peer}", "n2=${n2.peer},n2=http://10.0.0.2:2390");
+    let one = "n1=${n1.peer}";
+    let two = "n2=${n2.peer},n2=http://10.0.0.2:2390";
     let run = simulate(
         &format!(
             "cluster n1 n2\nstart all\nput k v\nsave s\nkill all\n\

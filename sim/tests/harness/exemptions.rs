@@ -221,7 +221,8 @@ fn fail(record: &mut RunRecord, member: usize, after: Time, takes: Duration) {
 fn add(record: &mut RunRecord, member: usize, call: Call, invoked: Time, takes: Duration) {
     let history = &mut record.history;
     let id = OpId(history.operations.len() as u32);
-    let (client, completed) = (ClientId(u32::MAX), invoked.after(takes));
+    let client = ClientId(u32::MAX);
+    let completed = invoked.after(takes);
     let outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()));
     history.operations.push(Operation {
         id,
@@ -274,7 +275,8 @@ fn no_kind_of_call_may_hang_in_a_healed_cluster() {
     let text = "cluster n1 n2 n3\nstart all\nput k v\nclock n1 jump=+1h\npause n2\nheal\nconverge\n\
                 wait 60s\ncheck all\n";
     let healthy = simulate(text, 1);
-    let (user, password) = ("root".to_owned(), "root".to_owned());
+    let user = "root".to_owned();
+    let password = "root".to_owned();
     for call in [
         Call::Status,
         Call::MemberList { linearizable: true },

@@ -10,7 +10,8 @@ use detsim::swarm::{LONG, SHORT, Swarm};
 use detsim_record::{DiskTransition, FaultEvent, RunRecord, Verdict};
 
 fn simulate(trial: &Trial) -> RunRecord {
-    let (script, seed) = (&trial.drawn.script, trial.seed);
+    let script = &trial.drawn.script;
+    let seed = trial.seed;
     let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
     RunRecord { cpu_ns: record.simulated_ns, ..record }
 }
@@ -54,7 +55,8 @@ fn correct_members_pass_the_short_scenarios_of_every_profile() {
     for seed in 0..40 {
         let trial = Trial::fresh(seed, &swarm);
         let record = simulate(&trial);
-        let (script, findings) = (&trial.drawn.script, &record.findings);
+        let script = &trial.drawn.script;
+        let findings = &record.findings;
         assert_eq!(record.verdict, Verdict::Passed, "{script}{}{findings:?}", record.reason);
     }
 }

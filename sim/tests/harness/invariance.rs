@@ -19,8 +19,10 @@ fn scenarios(folder: &Path) -> Vec<PathBuf> {
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn nothing_unrelated_hides_a_failure() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (shipped, wrong_once) = (root.join("../scenarios"), root.join("cli/tests/verdicts"));
-    let (mut failures, mut hidden) = (0, Vec::new());
+    let shipped = root.join("../scenarios");
+    let wrong_once = root.join("cli/tests/verdicts");
+    let mut failures = 0;
+    let mut hidden = Vec::new();
     for path in [scenarios(&shipped), scenarios(&wrong_once)].concat() {
         let text = std::fs::read_to_string(&path).expect("it is text");
         let name = path.file_stem().and_then(|it| it.to_str()).expect("it has a name");

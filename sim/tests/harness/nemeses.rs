@@ -202,7 +202,8 @@ fn syncs_are_not_faked_during_a_membership_change() {
                 expect all ready\nwait 6s\nnemesis membership change=replace every=1s for=1s\n\
                 nemesis lies about=syncs every=200ms for=100ms\nrun 30s\nheal\n";
     let script = parse("test", text, VOCABULARY).expect("it is a script");
-    let (mut requested, mut begun) = (0, 0);
+    let mut requested = 0;
+    let mut begun = 0;
     for seed in 1..=8 {
         let record = run(&Setup { scenario: "test", script: &script, seed }, &mut {
             loop_world(&script, seed)

@@ -88,8 +88,8 @@ fn a_member_starts_with_the_members_and_voters_that_etcd_had() {
             let disk = disk(name);
             assert!(name == "upgraded" || stored(&disk) != expected, "{name} needs no repair");
             let image = open(&disk, &config(compat)).unwrap().image;
-            let (now, mut out) =
-                (Now { monotonic: Monotonic::ZERO, wall: Wall::default() }, Outputs::default());
+            let now = Now { monotonic: Monotonic::ZERO, wall: Wall::default() };
+            let mut out = Outputs::default();
             let member = Member::start(config(compat), [0; 32], image, now, &mut out);
             let voters = out.drain().find_map(|output| match output {
                 Output::Note(Note::Loaded { voters, .. }) => Some(voters),
@@ -113,7 +113,8 @@ fn receive(name: &str, to: &MemoryDisk) -> Result<Vec<MemberInfo>, String> {
         snapshot: Some(raftpb::Snapshot::decode(file.data()).unwrap()),
         ..Default::default()
     });
-    let (id, message) = (CallId(1), message.unwrap());
+    let id = CallId(1);
+    let message = message.unwrap();
     let index = message.snapshot_index();
     let chunk = Chunk { bytes: from.read(DATABASE).unwrap().into(), is_last: true };
     let mut worker = open(to, &config(CompatVersion::V3_5)).unwrap().database;
@@ -126,7 +127,8 @@ fn receive(name: &str, to: &MemoryDisk) -> Result<Vec<MemberInfo>, String> {
 
 #[test]
 fn a_leaders_database_is_repaired_from_its_message() {
-    let (disk, expected) = (MemoryDisk::new(), etcds_members("promoted-snapshot"));
+    let disk = MemoryDisk::new();
+    let expected = etcds_members("promoted-snapshot");
     assert_eq!(receive("promoted-snapshot", &disk).unwrap(), expected);
     assert_eq!(stored(&disk), expected);
 }

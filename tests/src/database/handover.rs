@@ -33,7 +33,8 @@ fn driven(work: &Work, compat: CompatVersion) -> Driven {
 }
 
 fn put(key: &str, value: &str) -> Request {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     Request::Put(pb::PutRequest { key, value, ..Default::default() })
 }
 

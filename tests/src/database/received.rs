@@ -47,7 +47,8 @@ fn message(to: u64) -> raftpb::Message {
 fn send(work: &Work, cluster: u64, to: u64, compat: CompatVersion, database: &[u8]) -> String {
     let message = message(to).encode_to_vec();
     let body = [&(message.len() as u64).to_be_bytes(), &message[..], database].concat();
-    let (version, length) = (compat.server_version(), body.len());
+    let version = compat.server_version();
+    let length = body.len();
     let head = format!(
         "POST /raft/snapshot HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\
          X-Etcd-Cluster-ID: {cluster:x}\r\nX-Server-From: {LEADER:x}\r\nX-Raft-To: {to:x}\r\n\

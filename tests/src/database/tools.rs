@@ -96,7 +96,8 @@ fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags:
     let members = settings.initial_cluster.split(',').count();
     let name = format!("member/snap/{:016x}-{members:016x}.snap", 1);
     let snap_of = |data: &str| std::fs::read(work.root.join(data).join(&name)).unwrap();
-    let (ours, theirs) = (snap_of("ours"), snap_of("theirs"));
+    let ours = snap_of("ours");
+    let theirs = snap_of("theirs");
     if members == 1 || settings.compat == CompatVersion::V3_5 {
         assert_eq!(ours, theirs, "{minor}: the .snap files");
     } else {
@@ -105,7 +106,8 @@ fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags:
         assert_eq!(mark(&ours), mark(&theirs), "{minor}: the .snap files");
     }
     assert_eq!(log(work, "ours"), log(work, "theirs"), "{minor}: the logs");
-    let (ours, theirs) = (image(work, "ours"), image(work, "theirs"));
+    let ours = image(work, "ours");
+    let theirs = image(work, "theirs");
     for ((name, ours), (other, theirs)) in ours.buckets().zip(theirs.buckets()) {
         assert_eq!((name, ours), (other, theirs), "{minor}");
     }

@@ -65,7 +65,8 @@ pub(super) fn save_snapshot(
 ) -> Store {
     let mut draw = ChaCha8Rng::seed_from_u64(seed);
     let mut below = |bound: u64| draw.next_u64() % bound;
-    let (mut store, mut lessor) = (Store::new(), lessor());
+    let mut store = Store::new();
+    let mut lessor = lessor();
     store.note_written();
     let mut bolt =
         Bolt::open_or_create(Arc::clone(&work.disk), "source/db", BoltOptions::ETCD).unwrap();

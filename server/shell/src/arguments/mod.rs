@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn help_describes_exactly_the_flags_that_have_an_effect() {
-        let (help, compat) = (help(), CompatVersion::NEWEST);
+        let help = help();
+        let compat = CompatVersion::NEWEST;
         for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
             let Some((_, rest)) = help.split_once(&format!("--{} '", flag.name)) else { continue };
             let given = [("compat-version", compat.name()), (flag.name, flag.default)];

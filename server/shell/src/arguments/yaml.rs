@@ -139,7 +139,8 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
         while let Some((event, span)) = self.next()? {
             let at = |error| format!("line {}: {error}", span.start.line());
             let is_merge = matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. })));
-            let (key, value) = (self.value(event, span)?, self.node()?.unwrap_or_default());
+            let key = self.value(event, span)?;
+            let value = self.node()?.unwrap_or_default();
             if is_merge {
                 let sources = if let Value::Array(all) = value { all } else { vec![value] };
                 for source in sources.into_iter().rev() {

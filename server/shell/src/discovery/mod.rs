@@ -101,7 +101,8 @@ impl<'a> Registry<'a> {
         } else {
             (&config.discovery_endpoints[..], &config.discovery_token)
         };
-        let (prefix, tls) = (format!("/_etcd/registry/{cluster}"), Tls::of_registry(config));
+        let prefix = format!("/_etcd/registry/{cluster}");
+        let tls = Tls::of_registry(config);
         Registry { config, log, tls, is_v2, endpoints, cluster, prefix, token: None }
     }
 
@@ -297,7 +298,8 @@ impl<T: Read + Write> Connection for T {}
 /// Reads one response.
 fn answer(stream: &mut dyn Connection) -> io::Result<h1::Message> {
     let mut reader = h1::Reader::of_responses();
-    let (mut input, mut chunk) = (BytesMut::new(), [0; 4096]);
+    let mut input = BytesMut::new();
+    let mut chunk = [0; 4096];
     loop {
         let whole = reader.next(&mut input, ANSWER_BYTES_MAX).map_err(io::Error::other)?;
         if let Some(message) = whole {

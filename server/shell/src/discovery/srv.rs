@@ -59,7 +59,8 @@ fn members_by(
 ) -> Result<String, String> {
     let own = own_addresses(config)?;
     let suffix = config.flags.text("discovery-srv-name");
-    let (mut members, mut wrong) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut wrong = Vec::new();
     for (scheme, service) in SERVICES {
         let service = match suffix {
             "" => service.to_owned(),
@@ -113,7 +114,8 @@ fn named(
     (scheme, service): (&str, &str),
     hosts: Vec<(String, u16)>,
 ) -> Result<Vec<String>, String> {
-    let (mut members, mut others) = (Vec::new(), 0);
+    let mut members = Vec::new();
+    let mut others = 0;
     for (host, port) in hosts {
         // A host that does not resolve cannot be joined.
         let Ok(address) = resolve(&host, &port.to_string()) else { continue };
@@ -241,7 +243,9 @@ mod tests {
                 for (index, (known, port)) in records.iter().enumerate() {
                     if *known == name.to_string() {
                         let target = Name::new("localhost").unwrap();
-                        let (priority, weight, port) = (index as u16, 0, *port);
+                        let priority = index as u16;
+                        let weight = 0;
+                        let port = *port;
                         let rdata = RData::SRV(SRV { priority, weight, port, target });
                         let record = ResourceRecord::new(name.clone(), CLASS::IN, 60, rdata);
                         answer.answers.push(record);

@@ -30,7 +30,8 @@ impl Registry<'_> {
     /// Creates a key, unless it exists.
     pub(super) fn create_v2(&mut self, path: &str, value: &str) {
         let escaped: String = value.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let (path, form) = (format!("{path}?prevExist=false"), format!("value={escaped}"));
+        let path = format!("{path}?prevExist=false");
+        let form = format!("value={escaped}");
         self.retry(|registry, url| registry.call_v2(url, "PUT", &path, &form));
     }
 

@@ -79,7 +79,9 @@ impl Resolver {
         if waiting.len() > 1 {
             return;
         }
-        let (look_up, own, (host, port)) = (self.look_up, mailbox.clone(), name.clone());
+        let look_up = self.look_up;
+        let own = mailbox.clone();
+        let (host, port) = name.clone();
         let ask = move || {
             let address = look_up(&host, &port).map_err(|error| error.to_string());
             own.send(Message::Resolved((host, port), address));

@@ -200,7 +200,8 @@ impl Sockets {
     /// Reads a bounded amount from each readable peer, and from as many clients as the turn has
     /// time for. Leaves handshakes to `shake_hands`.
     pub fn read(&mut self, node: &mut Node, clock: Clock) {
-        let (now, readable) = (clock.now(), std::mem::take(&mut self.readable));
+        let now = clock.now();
+        let readable = std::mem::take(&mut self.readable);
         let mut is_late = node.core.is_behind();
         for (count, number) in in_turn(&readable, self.next_reader).enumerate() {
             if !is_late && count > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS {
@@ -288,7 +289,8 @@ impl Sockets {
     /// Writes a bounded amount to each socket that has new output, and to as many backlogged ones
     /// as the turn's budget allows, or peers and small responses would wait for all large ones.
     pub fn write(&mut self, node: &mut Node, clock: Clock) {
-        let (now, mut writable) = (clock.now(), node.take_touched());
+        let now = clock.now();
+        let mut writable = node.take_touched();
         writable.append(&mut self.writable);
         self.backlogged.extend(writable.iter().filter(|number| node.is_encoding(**number)));
         writable.retain(|number| !self.backlogged.contains(number));
@@ -302,7 +304,8 @@ impl Sockets {
                 false => drop(self.write_to(number, share, node, now)),
             }
         }
-        let (mut total, mut began) = (0, None);
+        let mut total = 0;
+        let mut began = None;
         for number in backlog {
             if total >= TURN_BACKLOG_BYTES || is_late(*began.get_or_insert(clock.monotonic())) {
                 self.next_up = number;

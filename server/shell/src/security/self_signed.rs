@@ -94,7 +94,8 @@ pub fn files(config: &Config, port: Side) -> Option<(String, String)> {
 pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
     for port in [Side::Client, Side::Peer] {
         let made = files(config, port);
-        let (prefix, callers) = (port.prefix(), port.callers());
+        let prefix = port.prefix();
+        let callers = port.callers();
         let checks = config.flags.is_on(&format!("{callers}cert-auth"))
             || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
         if made.is_some() && checks && port.uses_tls(config) {

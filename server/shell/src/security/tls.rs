@@ -91,7 +91,9 @@ pub struct Tls {
 impl Tls {
     /// Reads the server's flags.
     pub fn of(config: &Config, port: Side) -> Tls {
-        let (flags, prefix, callers) = (&config.flags, port.prefix(), port.callers());
+        let flags = &config.flags;
+        let prefix = port.prefix();
+        let callers = port.callers();
         let text = |name: &str| flags.text(name).to_owned();
         let made = self_signed::files(config, port);
         let skips_verification = made.is_some();

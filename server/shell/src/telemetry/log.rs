@@ -135,7 +135,8 @@ fn level(line: &LogLine) -> &'static str {
 }
 
 fn json(line: &LogLine, timestamp: &str) -> String {
-    let (level, message) = (level(line), Value::from(line.message.as_str()));
+    let level = level(line);
+    let message = Value::from(line.message.as_str());
     let fields = fields(line);
     let comma = if fields.is_empty() { "" } else { "," };
     let head = format!(r#""level":"{level}","ts":"{timestamp}","caller":"{}""#, line.caller);

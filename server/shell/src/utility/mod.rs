@@ -249,7 +249,8 @@ impl Arguments {
                 compat.name(),
             )),
             Command::Completion { shell } => {
-                let (shell, mut command) = (*usage::only(&shell)?, Arguments::command());
+                let shell = *usage::only(&shell)?;
+                let mut command = Arguments::command();
                 clap_complete::generate(shell, &mut command, "detcdutl", &mut std::io::stdout());
                 Ok(String::new())
             }
@@ -261,8 +262,8 @@ impl Arguments {
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "waits for a real process")]
 fn wait_for_lock(path: &str, lock: fn(&File) -> Result<(), TryLockError>, timeout_nanos: i64) {
     let is_locked = |file: File| matches!(lock(&file), Err(TryLockError::WouldBlock));
-    let (began, timeout) =
-        (std::time::Instant::now(), Duration::from_nanos(timeout_nanos.max(0) as u64));
+    let began = std::time::Instant::now();
+    let timeout = Duration::from_nanos(timeout_nanos.max(0) as u64);
     while File::open(path).is_ok_and(is_locked) && (timeout_nanos == 0 || began.elapsed() < timeout)
     {
         std::thread::sleep(Duration::from_millis(50));

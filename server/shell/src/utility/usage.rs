@@ -27,8 +27,8 @@ impl From<BackupError> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-        let (argument, value) =
-            (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+        let argument = context(ContextKind::InvalidArg);
+        let value = context(ContextKind::InvalidValue);
         let flag = flag_name(&argument);
         let message = match (error.kind(), error.get(ContextKind::InvalidArg)) {
             (ErrorKind::InvalidSubcommand, _) => {

@@ -68,7 +68,8 @@ impl Monitored {
             format!("--web.listen-address=127.0.0.1:{port}"),
         ]));
         let monitored = Monitored { program, cluster, members, port, _prometheus };
-        let (began, up) = (Instant::now(), "GET /api/v1/query?query=sum(up) HTTP/1.0\r\n\r\n");
+        let began = Instant::now();
+        let up = "GET /api/v1/query?query=sum(up) HTTP/1.0\r\n\r\n";
         while !exchange(port, up).is_some_and(|answer| answer.contains(r#","3"]"#)) {
             assert!(began.elapsed() < PATIENCE, "Prometheus does not scrape the members");
             sleep(Duration::from_millis(200));
@@ -89,7 +90,9 @@ impl Monitored {
         tolerated: &[&str],
         mut act: impl FnMut(&mut Monitored),
     ) {
-        let (began, mut fired, mut complete) = (Instant::now(), BTreeSet::new(), None::<Instant>);
+        let began = Instant::now();
+        let mut fired = BTreeSet::new();
+        let mut complete = None::<Instant>;
         while complete.is_none_or(|since| since.elapsed() < AFTERWARDS) {
             act(self);
             fired.extend(self.firing());
@@ -206,7 +209,8 @@ fn the_same_faults_raise_the_same_alerts() {
     });
     let all: Vec<_> = all.collect();
     // Some of etcd's own names break Prometheus' conventions.
-    let (theirs, ours) = (&all[0], &all[all.len() - 1]);
+    let theirs = &all[0];
+    let ours = &all[all.len() - 1];
     assert!(ours.is_subset(theirs), "{:#?}", ours - theirs);
     assert_eq!(ours.iter().find(|it| it.contains("help")), None);
 }

@@ -79,7 +79,9 @@ fn expand(line: &str) -> Vec<String> {
     let Some((start, rest)) = line.split_once('<') else { return vec![line.to_owned()] };
     let (choices, rest) = rest.split_once('>').expect("a choice ends");
     // Commas within brackets or quotes are not separators.
-    let (mut depth, mut is_quoted, mut all) = (0, false, vec![String::new()]);
+    let mut depth = 0;
+    let mut is_quoted = false;
+    let mut all = vec![String::new()];
     for letter in choices.chars() {
         match letter {
             '"' => is_quoted = !is_quoted,
@@ -179,7 +181,8 @@ fn shown(answer: &str) -> String {
 
 /// Formats all responses of a connection. Metrics are only told apart from other bodies.
 fn shown_responses(bytes: &[u8]) -> String {
-    let (mut reader, mut input) = (Reader::of_responses(), BytesMut::from(bytes));
+    let mut reader = Reader::of_responses();
+    let mut input = BytesMut::from(bytes);
     let mut shown_all = Vec::new();
     while !input.is_empty() {
         let before = String::from_utf8_lossy(&input).into_owned();
@@ -281,7 +284,8 @@ impl Requester<'_> {
         if head.contains("keep-alive") {
             request += "GET /last HTTP/1.0\r\n\r\n";
         }
-        let (mut stream, mut answer) = (send(port, request), Vec::new());
+        let mut stream = send(port, request);
+        let mut answer = Vec::new();
         // etcd's peer port would close only at its read timeout of five seconds.
         if port == self.member.peer_port {
             stream.peek(&mut [0]).expect(line);

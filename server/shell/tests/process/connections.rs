@@ -46,7 +46,8 @@ fn input_pipelined_behind_a_watch_is_bounded() {
 
 #[test]
 fn connections_cannot_exhaust_the_members_file_descriptors() {
-    let (scratch, metrics) = (Scratch::new("files"), free_port());
+    let scratch = Scratch::new("files");
+    let metrics = free_port();
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     cluster.flags.push(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"));
     cluster.files_max = Some(170);

@@ -32,8 +32,8 @@ use self::support::member::{Certificates, Cluster, Member, Scratch, command, det
 fn ask(tool: &Path, arguments: &[&str]) -> String {
     let Output { status, stdout, stderr } =
         command(tool).args(arguments).output().expect("the tool runs");
-    let (printed, complained) =
-        (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    let printed = String::from_utf8_lossy(&stdout);
+    let complained = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{tool:?} {arguments:?}: {status}\n{printed}{complained}");
     printed.into_owned()
 }
@@ -98,7 +98,8 @@ fn startup_errors_have_etcds_messages_and_exit_codes() {
 #[test]
 fn a_full_log_is_rotated_and_compressed() {
     let scratch = Scratch::new("log");
-    let (folder, log) = (scratch.path("logs"), scratch.path("logs/n1.log"));
+    let folder = scratch.path("logs");
+    let log = scratch.path("logs/n1.log");
     std::fs::create_dir(&folder).expect("there is room");
     std::fs::write(&log, vec![b'x'; 1 << 20]).expect("there is room");
     let mut cluster = Cluster::new(&scratch, &["n1"]);
@@ -211,7 +212,8 @@ fn rolling_replacement_works_in_both_directions() {
     for round in 0..4 {
         for _ in 0..20 {
             written += 1;
-            let (key, all) = (format!("k{written}"), endpoints(&members));
+            let key = format!("k{written}");
+            let all = endpoints(&members);
             ask(&ctl, &[&all, "put", &key, "v"]);
         }
         let index = round % 3;

@@ -96,7 +96,8 @@ fn metric_names_match_etcd() {
     for member in &mut members[..2] {
         member.wait_until(|member| failed.is_match(&page(member)));
     }
-    let (theirs, ours) = (shapes(&page(&members[0])), shapes(&page(&members[1])));
+    let theirs = shapes(&page(&members[0]));
+    let ours = shapes(&page(&members[1]));
     let strange: Vec<&String> = ours.difference(&theirs).collect();
     assert!(strange.is_empty(), "etcd has none of {strange:#?}");
     let of_calls = Regex::new("^grpc_server_(started|handled).*etcdserverpb").expect("it is one");
@@ -115,7 +116,8 @@ fn families<'p>(page: &'p str, comment: &str) -> BTreeSet<&'p str> {
 /// Every family has a help text, and `differences` lists exactly those that only etcd has.
 fn compare_families(theirs: &str, ours: &str) {
     assert_eq!(families(ours, "# TYPE "), families(ours, "# HELP "));
-    let (theirs, ours) = (families(theirs, "# TYPE "), families(ours, "# TYPE "));
+    let theirs = families(theirs, "# TYPE ");
+    let ours = families(ours, "# TYPE ");
     let listed = families(include_str!("../conformance/differences"), "metric ");
     let covers = |listed: &str, name: &str| {
         listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix))
@@ -267,7 +269,8 @@ fn client_traffic_is_that_of_grpc_messages() {
         let scratch = Scratch::new("traffic");
         let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
         member.wait_until_it_says("ready to serve client requests");
-        let (received, sent) = ("etcd_network_client_grpc_rec", "etcd_network_client_grpc_sent");
+        let received = "etcd_network_client_grpc_rec";
+        let sent = "etcd_network_client_grpc_sent";
         member.wait_until(|member| member.get("/health").contains("true"));
         assert_eq!([sum(&member, received), sum(&member, sent)], [0.0; 2], "{program:?}");
         Client::connect(member.client_port).call(r#"/etcdserverpb.KV/Range {"key":"YQ=="}"#);
@@ -416,9 +419,11 @@ fn writes_that_are_given_up_or_time_out_without_a_quorum_count_as_failed_proposa
         let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&program, &program]);
         members.iter_mut().for_each(Member::wait_until_ready);
         members[1].kill();
-        let (member, failed) = (&mut members[0], "etcd_server_proposals_failed_total");
+        let member = &mut members[0];
+        let failed = "etcd_server_proposals_failed_total";
         wait_for(member, "etcd_server_has_leader", 0.0);
-        let (before, client) = (sum(member, failed), Client::connect(member.client_port));
+        let before = sum(member, failed);
+        let client = Client::connect(member.client_port);
         let put = r#"/etcdserverpb.KV/Put {"key":"YQ=="}"#;
         for _ in 0..3 {
             client.call(&format!("grpc-timeout=200m {put}"));

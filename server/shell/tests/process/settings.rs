@@ -50,7 +50,9 @@ fn the_console_log_format_has_columns() {
 fn a_configuration_file_overrides_all_flags() {
     for program in both_servers() {
         let scratch = Scratch::new("yaml");
-        let (data, clients, peers) = (scratch.path("data"), free_port(), free_port());
+        let data = scratch.path("data");
+        let clients = free_port();
+        let peers = free_port();
         let text = format!(
             "# A member.
 name: 'from-the-file'
@@ -87,7 +89,8 @@ fn a_configuration_file_admits_only_the_clients_that_it_names() {
             let scratch = Scratch::new("allowed-cn");
             let super::Certificates { authority, certificate, key } =
                 super::Certificates::new(&scratch);
-            let (clients, peers) = (free_port(), free_port());
+            let clients = free_port();
+            let peers = free_port();
             let text = format!(
                 "listen-client-urls: https://127.0.0.1:{clients}
 listen-peer-urls: http://127.0.0.1:{peers}
@@ -163,7 +166,8 @@ fn a_leftover_enable_v2_is_a_warning_wherever_it_is_set() {
         let scratch = Scratch::new("enable-v2");
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         cluster.flags.push("--compat-version=3.5".to_owned());
-        let (peer, client) = (cluster.peer_url(0), format!("http://127.0.0.1:{}", free_port()));
+        let peer = cluster.peer_url(0);
+        let client = format!("http://127.0.0.1:{}", free_port());
         let file = format!(
             "enable-v2: true\nlisten-peer-urls: {peer}\nlisten-client-urls: {client}\n\
              advertise-client-urls: {client}\n"
@@ -234,7 +238,8 @@ fn a_unix_url_with_a_port_names_a_file_for_clients_and_peers() {
 #[test]
 fn the_wildcard_address_binds_ipv4_and_ipv6() {
     for program in both_servers() {
-        let (scratch, port) = (Scratch::new("wildcard"), free_port());
+        let scratch = Scratch::new("wildcard");
+        let port = free_port();
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         cluster.flags.push(format!("--listen-metrics-urls=http://0.0.0.0:{port}"));
         let mut member = cluster.start(0, &program);

@@ -26,7 +26,8 @@ async fn collect(listener: TcpListener) -> Vec<u8> {
     assert_eq!(request.uri().path(), EXPORT);
     // The connection must be polled meanwhile.
     tokio::spawn(async move { while connection.accept().await.is_some() {} });
-    let (mut body, mut message) = (request.into_body(), Vec::new());
+    let mut body = request.into_body();
+    let mut message = Vec::new();
     while let Some(data) = body.data().await {
         let data = data.expect("it comes whole");
         let _ = body.flow_control().release_capacity(data.len());

@@ -28,7 +28,8 @@ fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
         ["simple", "json", "fields", "table"].map(|form| ask(tool, &["hashkv", &file, "-w", form]))
     };
     let own = detcdutl();
-    let (large, before) = (size(), hashes(&own));
+    let large = size();
+    let before = hashes(&own);
     let printed = ask(&own, &["defrag", "--data-dir", &directory]);
     assert!(size() < large, "{} of {large}", size());
     assert_eq!(hashes(&own), before);
@@ -42,7 +43,8 @@ fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
 
 #[test]
 fn the_tool_prints_its_version_and_shell_completions() {
-    let (version, minor) = (ask(&detcdutl(), &["version"]), peers::minor());
+    let version = ask(&detcdutl(), &["version"]);
+    let minor = peers::minor();
     assert!(version.starts_with(&format!("etcdutl version: {minor}.")), "{version}");
     assert!(version.ends_with(&format!("\nAPI version: {minor}\n")), "{version}");
     for shell in ["bash", "zsh", "fish", "powershell"] {

@@ -33,7 +33,8 @@ fn op_of(text: &str) -> Option<Op> {
     }
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     let (key, end) = rest.split_once("..").unwrap_or((rest, ""));
-    let (key, range_end) = (bytes(key), bytes(end));
+    let key = bytes(key);
+    let range_end = bytes(end);
     match verb {
         "put" => Some(Op::RequestPut(pb::PutRequest { key, ..Default::default() })),
         "del" => Some(Op::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -54,7 +55,9 @@ fn op_of(text: &str) -> Option<Op> {
 
 /// Splits at separators outside braces. Blank text has no parts.
 fn split(text: &str, separator: char) -> Vec<&str> {
-    let (mut parts, mut depth, mut start) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut depth = 0;
+    let mut start = 0;
     if text.trim().is_empty() {
         return parts;
     }

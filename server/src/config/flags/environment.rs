@@ -21,7 +21,8 @@ pub(super) fn adopt(
     pairs: &mut Vec<(String, String)>,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), ConfigError> {
-    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults(compat));
+    let mut settings = Settings::defaults(compat);
+    let mut features = Features::defaults(compat);
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(PREFIX)) {
         // Container images set it to the release that they contain.
         if name == "ETCD_VERSION" && !value.is_empty() {

@@ -103,7 +103,8 @@ impl Features {
             let Some((name, value)) = item.split_once('=') else {
                 return Err(format!("missing bool value for {}", item.trim()));
             };
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             let on = parse_bool(value).ok_or_else(|| {
                 let why = format!("strconv.ParseBool: parsing \"{value}\": invalid syntax");
                 format!("invalid value of {name}={value}, err: {why}")

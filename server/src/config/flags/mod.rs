@@ -150,7 +150,8 @@ fn read_all(
     flags: &[(String, String)],
     compat: CompatVersion,
 ) -> Result<(Settings, Features), ConfigError> {
-    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults(compat));
+    let mut settings = Settings::defaults(compat);
+    let mut features = Features::defaults(compat);
     for (name, text) in flags {
         read(name, text, compat, &mut settings, &mut features)
             .map_err(|text| ConfigError::new(FlagStage::Parse, text))?;

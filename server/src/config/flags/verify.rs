@@ -307,7 +307,8 @@ fn checks(
 }
 
 fn tls(settings: &Settings) -> Result<(), InvalidConfig> {
-    let (lowest, highest) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
+    let lowest = settings.text("tls-min-version");
+    let highest = settings.text("tls-max-version");
     for version in [lowest, highest] {
         if !["", "TLS1.2", "TLS1.3"].contains(&version) {
             return Err(format!(

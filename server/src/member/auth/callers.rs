@@ -97,7 +97,8 @@ impl Callers<'_> {
 
     /// Listing leases requires read permission on all their keys.
     fn may_list_leases(&self, caller: &Caller) -> Result<(), ApiError> {
-        let (auth, lessor) = (&self.state.auth, &self.state.lessor);
+        let auth = &self.state.auth;
+        let lessor = &self.state.lessor;
         auth.require_user(caller)?;
         if auth.require_root(caller).is_ok() {
             return Ok(());

@@ -187,7 +187,8 @@ impl Logins {
 
 /// Replaces a request's password with its hash, for the log.
 fn with_password(request: AuthRequest, hash: &str) -> AuthRequest {
-    let (password, hashed_password) = (String::new(), BASE64.encode(hash));
+    let password = String::new();
+    let hashed_password = BASE64.encode(hash);
     match request {
         AuthRequest::UserAdd(request) => {
             AuthRequest::UserAdd(pb::AuthUserAddRequest { password, hashed_password, ..request })
@@ -206,7 +207,8 @@ pub fn log_in(mut login: Box<Login>, auth: &AuthStore, out: &mut Outputs) -> Act
     login.revision = auth.revision();
     match auth.password(&login.request.name) {
         Ok(hash) => {
-            let (password, hash) = (login.request.password.clone(), hash.clone());
+            let password = login.request.password.clone();
+            let hash = hash.clone();
             let job = Job::CheckPassword { password, hash };
             Action::Work(WorkWaiter::Login(login), job)
         }

@@ -105,7 +105,8 @@ impl fmt::Display for InitialCluster {
 /// Why a member's advertised URLs are not the ones listed for it; both lists are sorted.
 pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why: &str) -> String {
     let map: Vec<String> = advertised.iter().map(|url| format!("{name}={url}")).collect();
-    let (map, advertised_text) = (map.join(","), advertised.join(","));
+    let map = map.join(",");
+    let advertised_text = advertised.join(",");
     let missing = |these: &[String], in_those: &[String]| -> Vec<String> {
         let mut missing: Vec<String> =
             these.iter().filter(|url| !in_those.contains(url)).cloned().collect();

@@ -22,7 +22,8 @@ impl Existing {
     fn describe(&self) -> String {
         let members: Vec<String> =
             self.members.iter().map(|member| format!("&{}", describe(member))).collect();
-        let (cluster, members) = (self.cluster, members.join(" "));
+        let cluster = self.cluster;
+        let members = members.join(" ");
         format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
     }
 
@@ -48,7 +49,8 @@ pub(super) struct Matching {
 
 impl Matching {
     pub(super) fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
-        let (at, last_error) = ((0, 0), String::new());
+        let at = (0, 0);
+        let last_error = String::new();
         Matching { existing, listed, at, comparison: None, until, last_error }
     }
 

@@ -134,7 +134,8 @@ pub fn force_new_cluster(
     changes.extend(others.map(MemberChange::Remove));
     if last < commit && !changes.is_empty() {
         // Appending would leave a gap in the log.
-        let (first, count) = (image.snapshot.index, changes.len() as u64);
+        let first = image.snapshot.index;
+        let count = changes.len() as u64;
         let reason = format!(
             "{:x} state.commit {} is out of range [{first}, {}]",
             identity.member.0,

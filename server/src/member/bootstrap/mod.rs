@@ -133,7 +133,8 @@ impl Bootstrap {
             },
             discovers: config.discovers(),
         };
-        let (phase, in_flight) = (Phase::Over, None);
+        let phase = Phase::Over;
+        let in_flight = None;
         let mut bootstrap = Bootstrap { settings, phase, in_flight, calls: 0 };
         let mut out = Vec::new();
         match metadata {
@@ -321,7 +322,8 @@ impl Bootstrap {
         match result {
             Ok(PeerAnswer::Members { cluster, mut members }) if !members.is_empty() => {
                 members.sort_by_key(|member| member.id);
-                let (existing, until) = (Existing { cluster, members }, now.after(RETRY_TIMEOUT));
+                let existing = Existing { cluster, members };
+                let until = now.after(RETRY_TIMEOUT);
                 self.matching(Matching::new(existing, listed, until), now, out);
             }
             Ok(PeerAnswer::Members { .. }) => {
@@ -467,7 +469,8 @@ impl Bootstrap {
     ) {
         let id = self.next_call();
         self.calls = id.0;
-        let (deadline, call_in_flight) = (now.after(timeout), call.clone());
+        let deadline = now.after(timeout);
+        let call_in_flight = call.clone();
         self.in_flight = Some(InFlight { id, url: url.clone(), call: call_in_flight, deadline });
         out.push(Action::Ask { id, url, call, timeout });
     }

@@ -153,7 +153,8 @@ fn to_resolve(left: &[String], right: &[String]) -> Result<Vec<Url>, String> {
     if left.len() != right.len() {
         return Err(format!("len({}) != len({})", quote_list(left), quote_list(right)));
     }
-    let (left, right) = (parse(left)?, parse(right)?);
+    let left = parse(left)?;
+    let right = parse(right)?;
     Ok(if left == right { Vec::new() } else { [left, right].concat() })
 }
 

@@ -97,7 +97,8 @@ pub fn refusal_line(
     Some(match refusal {
         DialRefusal::IncompatibleVersion => {
             let is_low = version(&header.version).is_none_or(|v| v < Version::MIN_CLUSTER);
-            let (from, remote) = (header.from, &header.version);
+            let from = header.from;
+            let remote = &header.version;
             let who = if is_low { "remote" } else { "local" };
             let own = local.compat.server_version();
             let error = format!("{who} version is too low: remote[{from}]={remote}, local={own}");

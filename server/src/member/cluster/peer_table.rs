@@ -86,7 +86,8 @@ impl PeerTable {
             changes.push(PeerChange::Remove(id));
         }
         for member in membership.members().filter(|member| member.id != own) {
-            let (id, urls) = (member.id, member.peer_urls.clone());
+            let id = member.id;
+            let urls = member.peer_urls.clone();
             let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
             match self.has(id) {
                 false => changes.push(PeerChange::Add { id, urls }),
@@ -139,7 +140,8 @@ impl PeerTable {
         let is_reached = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
         let is_removed = membership.is_removed(header.from);
         if is_unknown && is_reached && !is_removed && !header.peer_urls.is_empty() {
-            let (id, urls) = (header.from, header.peer_urls.clone());
+            let id = header.from;
+            let urls = header.peer_urls.clone();
             out.push(Output::Peers(PeerChange::Remote { id, urls }));
         }
         out.push(Output::DialAnswer { id, result });

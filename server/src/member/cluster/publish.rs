@@ -36,7 +36,8 @@ impl Publish {
     pub fn propose(&mut self, facts: &Facts, config: &Config) -> Action {
         assert!(!self.is_done, "a process publishes its attributes once");
         self.requested_at = Some(facts.now);
-        let (name, client_urls) = (config.name.clone(), config.advertise_client_urls.clone());
+        let name = config.name.clone();
+        let client_urls = config.advertise_client_urls.clone();
         let waiter = Some(ProposalWaiter::Publish);
         if facts.compat == CompatVersion::V3_5 {
             let path = format!("/0/members/{}/attributes", facts.id());

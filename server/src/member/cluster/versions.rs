@@ -126,7 +126,8 @@ impl VersionMonitor {
         }
         // No waiter is needed: if the proposal is lost, the next poll repeats it.
         if facts.compat == CompatVersion::V3_5 {
-            let (path, value) = ("/0/version".to_owned(), target.to_string());
+            let path = "/0/version".to_owned();
+            let value = target.to_string();
             Some(Action::SubmitV2 { path, value, waiter: None })
         } else {
             Some(Action::Submit(Command::ClusterVersion(target.to_string()), None))
@@ -142,7 +143,8 @@ pub(super) fn ask_versions(
     out: &mut Outputs,
 ) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
     assert!(facts.is_leader, "only the leader polls versions");
-    let (mut asked, mut unreachable) = (BTreeMap::new(), Vec::new());
+    let mut asked = BTreeMap::new();
+    let mut unreachable = Vec::new();
     for peer in membership.members().filter(|member| member.id != facts.id()) {
         match calls.call_member(peer, PeerCall::Version, out) {
             Some(call) => _ = asked.insert(call, peer.id),

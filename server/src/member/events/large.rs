@@ -31,7 +31,8 @@ impl LargeRevision {
         let all: Vec<_> = changes.take_while(|it| it.revision().main == self.revision).collect();
         let mut changes: Vec<&Change> = all.iter().map(|change| &**change).collect();
         changes.sort_by_key(|change| change.key());
-        let (mut served, mut count) = (Vec::new(), 0);
+        let mut served = Vec::new();
+        let mut count = 0;
         for (slot, watcher) in self.watchers {
             let range = &watcher.range;
             let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];

@@ -197,9 +197,11 @@ impl LeaseTasks {
         lease: LeaseId,
         facts: &Facts,
     ) -> u64 {
-        let (id, stage) = (self.next, LeaseStage::Start);
+        let id = self.next;
+        let stage = LeaseStage::Start;
         self.next += 1;
-        let (until, header) = (facts.now.after(facts.request_timeout), facts.header());
+        let until = facts.now.after(facts.request_timeout);
+        let header = facts.header();
         self.tasks
             .insert(id, Task { requester, question, lease, until, stage, header, led: false });
         id
@@ -217,7 +219,8 @@ impl LeaseTasks {
         view: &mut LeaseView<'_>,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let (task, facts) = (self.tasks.get(&id)?.clone(), view.facts);
+        let task = self.tasks.get(&id)?.clone();
+        let facts = view.facts;
         if facts.now >= task.until {
             let error = if facts.leader.is_none() { ApiError::NoLeader } else { ApiError::Timeout };
             return self.finish(id, Outcome::Failed(error), view.auth, out);
@@ -309,7 +312,9 @@ impl LeaseTasks {
         view: &mut LeaseView<'_>,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let (lessor, lease, now) = (&mut *view.lessor, task.lease, view.facts.now);
+        let lessor = &mut *view.lessor;
+        let lease = task.lease;
+        let now = view.facts.now;
         let outcome = match task.question {
             LeaseRequest::Renew if lessor.is_checkpointed(lease, now) => {
                 self.wait(id, LeaseStage::Clearing);

@@ -72,7 +72,8 @@ impl Maintenance {
         if max_snapshots.max(max_wals) == 0 {
             return;
         }
-        let (snap_dir, wal_dir) = (config.snap_dir(), config.wal_dir());
+        let snap_dir = config.snap_dir();
+        let wal_dir = config.wal_dir();
         let purged = [
             (&snap_dir, "snap.db", max_snapshots),
             (&snap_dir, "snap", max_snapshots),

@@ -61,7 +61,8 @@ impl Transfers {
 
     /// Finishes completed or timed-out transfers.
     pub fn timer(&mut self, facts: &Facts) -> Vec<Action> {
-        let (mut actions, leader) = (Vec::new(), facts.leader);
+        let mut actions = Vec::new();
+        let leader = facts.leader;
         for transfer in self.0.extract_if(.., |it| leader == Some(it.to) || facts.now >= it.until) {
             let result = if leader == Some(transfer.to) {
                 let took = quote::span(facts.now.since(transfer.began));

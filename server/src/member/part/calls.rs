@@ -33,7 +33,8 @@ pub struct Calls {
 impl Calls {
     /// IDs below `next` were used by the bootstrap.
     pub fn new(next: CallId, config: &Config) -> Calls {
-        let (dial_timeout, request_timeout) = (config.dial_timeout(), config.request_timeout());
+        let dial_timeout = config.dial_timeout();
+        let request_timeout = config.request_timeout();
         Calls { next: next.0, dial_timeout, request_timeout, attempts: BTreeMap::new() }
     }
 

@@ -44,7 +44,8 @@ impl Facts {
 }
 
 pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb::ResponseHeader {
-    let (cluster_id, member_id) = (identity.cluster.0, identity.member.0);
+    let cluster_id = identity.cluster.0;
+    let member_id = identity.member.0;
     pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
 }
 

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn a_round_waits_for_most_clients_of_a_large_batch_only() {
-        let (mut linger, now) = (Linger::default(), Monotonic::ZERO);
+        let mut linger = Linger::default();
+        let now = Monotonic::ZERO;
         linger.served(7, 3, now);
         assert!(!linger.holds(3, now));
         linger.served(8, 3, now);
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn lingering_in_vain_is_not_repeated_at_once() {
-        let (mut linger, late) = (Linger::default(), Monotonic::ZERO.after(LINGER_MAX));
+        let mut linger = Linger::default();
+        let late = Monotonic::ZERO.after(LINGER_MAX);
         linger.served(8, 1, Monotonic::ZERO);
         assert!(!linger.holds(1, late));
         for (now, is_held) in [(late, false), (late.after(BACKOFF), true)] {

@@ -76,7 +76,8 @@ impl<W> Proposals<W> {
 
     /// Takes the oldest held proposals until they total `enough_bytes`: at least one, if any.
     pub fn take_unsent(&mut self, enough_bytes: usize) -> Vec<Unsent> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < enough_bytes
             && let Some(id) = self.unsent.pop_front()
         {

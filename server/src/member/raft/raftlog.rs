@@ -202,7 +202,8 @@ pub(super) fn to_raft_kind(kind: EntryKind) -> EntryType {
 }
 
 fn to_raft_entry(entry: &LogEntry) -> Entry {
-    let (entry_type, data) = (to_raft_kind(entry.kind), entry.data.clone());
+    let entry_type = to_raft_kind(entry.kind);
+    let data = entry.data.clone();
     Entry { entry_type, term: entry.term, index: entry.index, data, ..Entry::default() }
 }
 

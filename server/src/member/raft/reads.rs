@@ -284,8 +284,8 @@ mod tests {
 
     #[test]
     fn readers_that_come_during_a_round_are_served_by_the_next() {
-        let (mut reads, mut out) =
-            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let mut reads = Reads::new(7 * SECOND, None, Planted::default());
+        let mut out = Outputs::new();
         assert_eq!(words(join(&mut reads, 1, at(0)).1), "ask");
         reads.requested(100);
         assert_eq!(words(join(&mut reads, 2, at(1)).1), "");
@@ -297,8 +297,8 @@ mod tests {
 
     #[test]
     fn a_canceled_reader_is_not_served() {
-        let (mut reads, mut out) =
-            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let mut reads = Reads::new(7 * SECOND, None, Planted::default());
+        let mut out = Outputs::new();
         let numbers: Vec<u64> = (1..=4).map(|reader| join(&mut reads, reader, at(0)).0).collect();
         reads.requested(100);
         reads.forget(numbers[2]);
@@ -310,8 +310,8 @@ mod tests {
 
     #[test]
     fn a_response_to_an_earlier_round_is_ignored() {
-        let (mut reads, mut out) =
-            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let mut reads = Reads::new(7 * SECOND, None, Planted::default());
+        let mut out = Outputs::new();
         let _ = join(&mut reads, 1, at(0));
         reads.requested(100);
         assert_eq!(words(reads.leader_changed(at(1))), "fail [1] etcdserver: leader changed");
@@ -322,8 +322,8 @@ mod tests {
 
     #[test]
     fn an_unanswered_request_is_resent_after_the_first_commit_of_a_term() {
-        let (mut reads, mut out) =
-            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let mut reads = Reads::new(7 * SECOND, None, Planted::default());
+        let mut out = Outputs::new();
         assert_eq!(words(reads.first_commit_in_term(at(0))), "", "nobody asked");
         let _ = join(&mut reads, 1, at(0));
         reads.requested(100);
@@ -337,7 +337,8 @@ mod tests {
 
     #[test]
     fn a_request_is_resent_and_then_times_out() {
-        let (mut reads, mut out) = (Reads::new(SECOND, None, Planted::default()), Outputs::new());
+        let mut reads = Reads::new(SECOND, None, Planted::default());
+        let mut out = Outputs::new();
         let _ = join(&mut reads, 1, at(0));
         reads.requested(100);
         assert_eq!(words(reads.deadline(at(499), &mut out)), "");

@@ -182,7 +182,9 @@ impl Server {
         if self.large_entry.is_some() {
             return Some(Pins::default());
         }
-        let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
+        let identity = self.identity;
+        let config = &self.config;
+        let index = self.applied.next_index();
         let is_answered = self.waiting.proposals.has(id);
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         match self.state.prepare(command, &by, SLICE_BUDGET) {
@@ -228,7 +230,9 @@ impl Server {
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
         let has_space =
             is_overlooked || quota::has_space(command.cost(), &self.config, &self.persistence);
-        let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
+        let identity = self.identity;
+        let config = &self.config;
+        let index = self.applied.next_index();
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let before = self.state.store.revision();
         let Applied { answer, lines, consequence } = match self.large_entry.take() {
@@ -295,7 +299,8 @@ impl Server {
             ProposalWaiter::Client(id) => match completed(answer, self.header(0)) {
                 Ok(response @ Response::Compact(_)) => {
                     self.waiting.pending_requests.enter(Some(id), WaitReason::Compaction);
-                    let (index, store) = (self.applied.next_index(), &self.state.store);
+                    let index = self.applied.next_index();
+                    let store = &self.state.store;
                     let actions = self.maintenance.removal.applied(id, response, index, store);
                     self.perform_all(actions, now, out);
                 }
@@ -321,7 +326,8 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             ProposalWaiter::Login(login) => {
-                let (header, auth) = (self.header(0), &self.state.auth);
+                let header = self.header(0);
+                let auth = &self.state.auth;
                 let action = self.logins.logged_in(login, answer, header, auth, now, out);
                 self.perform(action, now, out);
             }

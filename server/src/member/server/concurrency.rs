@@ -134,7 +134,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let (client, waiter) = (purpose.client(), ProposalWaiter::ContenderStep(purpose));
+        let client = purpose.client();
+        let waiter = ProposalWaiter::ContenderStep(purpose);
         if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
             self.contender_fail(client, error, out);
         }
@@ -250,7 +251,8 @@ impl Server {
             return self.contender_fail(client, error, out);
         }
         let Some(contender) = self.concurrency.all.get(&client) else { return };
-        let (name, created) = (contender.name.clone(), contender.created);
+        let name = contender.name.clone();
+        let created = contender.created;
         if self.search(Search::Predecessor(client, created), &name, now, out).is_some() {
             self.concurrency.all.entry(client).and_modify(|it| it.is_delayed = true);
         }
@@ -336,7 +338,8 @@ impl Server {
         }
         if has_waited || !contender.is_shared {
             let command = leave(contender.key, contender.created);
-            let (id, caller) = (self.ids.next_id(), contender.owner.caller(&self.state.auth));
+            let id = self.ids.next_id();
+            let caller = contender.owner.caller(&self.state.auth);
             let data = Proposal { id, caller, command }.encode().into();
             self.propose(id, EntryKind::Normal, data, ProposalWaiter::Unawaited, now, out);
         }

@@ -171,7 +171,8 @@ impl Start {
             exit_code: 2,
             reason: format!("failed to recover from the database: {error}"),
         })?;
-        let (found, needed) = (recovered.mark.index, self.snapshot.index);
+        let found = recovered.mark.index;
+        let needed = self.snapshot.index;
         if found < needed && found > 0 {
             let reason = format!(
                 "database file (index {found}) does not match with snapshot (index {needed})"
@@ -531,7 +532,8 @@ impl Server {
             self.leadership(now, out);
         }
         for state in changes.read_states {
-            let (context, index) = (state.context, state.index);
+            let context = state.context;
+            let index = state.index;
             out.push(Output::Note(Note::ReadConfirmed { context, index }));
             let applied = self.applied.index();
             let actions = self.waiting.reads.confirmed(context, index, applied, now.monotonic, out);
@@ -699,7 +701,8 @@ impl Server {
                 self.maintenance.compactor.compacted(Err(error), &self.facts(now), out)
             }
             ProposalWaiter::Downgrade(pending) => {
-                let (facts, membership) = (&self.facts(now), &self.state.membership);
+                let facts = &self.facts(now);
+                let membership = &self.state.membership;
                 let actions = downgrade::failed(&pending, error, facts, membership, out);
                 self.perform_all(actions, now, out);
             }

@@ -50,7 +50,8 @@ impl Server {
     }
 
     pub(super) fn reconfigure(&self, now: Now) -> Reconfigure<'_> {
-        let (membership, peers) = (&self.state.membership, &self.cluster.peers);
+        let membership = &self.state.membership;
+        let peers = &self.cluster.peers;
         Reconfigure { now, identity: self.identity, config: &self.config, membership, peers }
     }
 
@@ -150,7 +151,8 @@ impl Server {
         self.stream_timers(now, out);
         self.snapshot_timers(now, out);
         self.maintenance.purge_timer(facts.now, out);
-        let (term, membership) = (self.persistence.consistent().1, &self.state.membership);
+        let term = self.persistence.consistent().1;
+        let membership = &self.state.membership;
         let log_version = || self.snapshots.log_version(&self.consensus);
         for row in self.cluster.storage.timer(term, log_version, facts, membership, out) {
             self.persistence.record(row);
@@ -166,7 +168,8 @@ impl Server {
         let State { store, membership, .. } = &self.state;
         self.maintenance.compact.timer(store, facts, membership, &mut self.calls, out);
         if self.removal_deadline().is_some_and(|at| at <= facts.now) && out.has_budget() {
-            let (removal, state) = (&mut self.maintenance.removal, &mut self.state);
+            let removal = &mut self.maintenance.removal;
+            let state = &mut self.state;
             let actions = removal.remove_batch(&mut state.store, &self.config, facts.now, out);
             self.persistence.record_rows(state);
             self.persistence.flush_soon();
@@ -212,8 +215,9 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(id) = self.calls.call_ended(id, &result, out) else { return };
-        let (facts, membership, calls) =
-            (&self.facts(now), &self.state.membership, &mut self.calls);
+        let facts = &self.facts(now);
+        let membership = &self.state.membership;
+        let calls = &mut self.calls;
         let alarms = self.maintenance.compact.answered(id, &result, facts, membership, calls, out);
         let action = self
             .cluster
@@ -294,7 +298,8 @@ impl Server {
     }
 
     fn attempt_promotion(&mut self, by: Promoter, now: Now, out: &mut Outputs) {
-        let (facts, membership) = (&self.facts(now), &self.state.membership);
+        let facts = &self.facts(now);
+        let membership = &self.state.membership;
         let actions = self.cluster.promotions.attempt(by, facts, membership, &mut self.calls, out);
         self.perform_all(actions, now, out);
     }
@@ -346,7 +351,8 @@ impl Server {
             return;
         }
         out.log(LogLine::new(Level::Info, "closing etcd server"));
-        let (peers, is_voter) = (&self.cluster.peers, |peer| self.consensus.is_voter(peer));
+        let peers = &self.cluster.peers;
+        let is_voter = |peer| self.consensus.is_voter(peer);
         match transfer::successor(facts, &self.state.membership, peers, is_voter, out) {
             Some(to) => self.transfer(None, to, now, out),
             None => self.transfer_timers(now, out),

@@ -130,13 +130,14 @@ impl Server {
                 return self.peer_promote(id, member, token, now, out);
             }
             PeerCall::LeaseKeepAlive(request) => {
-                let (peer, question) = (Requester::Peer(id), LeaseRequest::Renew);
+                let peer = Requester::Peer(id);
+                let question = LeaseRequest::Renew;
                 let task = self.leases.add(peer, question, request.id, &self.facts(now));
                 return self.advance_lease(task, now, out);
             }
             PeerCall::LeaseTimeToLive(request) => {
-                let (peer, question) =
-                    (Requester::Peer(id), LeaseRequest::TimeToLive { keys: request.keys });
+                let peer = Requester::Peer(id);
+                let question = LeaseRequest::TimeToLive { keys: request.keys };
                 let task = self.leases.add(peer, question, request.id, &self.facts(now));
                 return self.advance_lease(task, now, out);
             }

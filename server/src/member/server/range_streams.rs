@@ -60,7 +60,8 @@ impl RangeStreams {
 
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
-        let (rest, window) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
+        let rest = pb::RangeRequest::default();
+        let window = i64::try_from(window_bytes);
         let window = window.unwrap_or(i64::MAX);
         let stream =
             RangeStream { rest, keys: FIRST_KEYS, sent: 0, header: None, window, reading: None };
@@ -111,7 +112,8 @@ impl Server {
             stream.rest.revision = header.revision;
         }
         stream.header = Some(header);
-        let (key, end) = (stream.rest.key.clone(), stream.rest.range_end.clone());
+        let key = stream.rest.key.clone();
+        let end = stream.rest.range_end.clone();
         match self.callers().may_read_keys(credentials, &key, &end) {
             Ok(()) => self.range_resume(id, out),
             Err(error) => self.range_fail(id, error, out),
@@ -130,7 +132,8 @@ impl Server {
         let is_due =
             |it: &&RangeStream| it.header.is_some() && it.window > 0 && it.reading.is_none();
         while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
-            let (store, (request, counting)) = (&self.state.store, stream.next_chunk());
+            let store = &self.state.store;
+            let (request, counting) = stream.next_chunk();
             if !store.has_stored_values() && out.affords(store.range_cost(&request, counting)) {
                 let chunk = store.range_counting(&request, counting);
                 out.spend(store.take_units());
@@ -170,7 +173,8 @@ impl Server {
             Err(error) => return self.range_fail(id, error, out),
         };
         let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
-        let (left, keys) = (stream.rest.limit, chunk.kvs.len() as i64);
+        let left = stream.rest.limit;
+        let keys = chunk.kvs.len() as i64;
         let is_last = !chunk.more || left > 0 && keys >= left;
         let response = match is_last {
             true => pb::RangeResponse {
@@ -189,7 +193,8 @@ impl Server {
         }
         (stream.sent, stream.reading) = (stream.sent + keys, None);
         let response = pb::RangeStreamResponse { range_response: Some(response) };
-        let (bytes, small) = (response.encoded_len(), self.config.max_request_bytes / 2);
+        let bytes = response.encoded_len();
+        let small = self.config.max_request_bytes / 2;
         if bytes < small {
             stream.keys *= 2;
         } else if bytes > small * 4 {

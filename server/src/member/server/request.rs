@@ -187,7 +187,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        let (facts, membership) = (&self.facts(now), &self.state.membership);
+        let facts = &self.facts(now);
+        let membership = &self.state.membership;
         let action = match request {
             Request::LeaseLeases(_) => {
                 let leases =

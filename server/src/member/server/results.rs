@@ -160,7 +160,8 @@ impl Server {
                 out.push(peer_refusal(call, 500, &format!("failed linearized read: {error}")))
             }
             ReadWaiter::Downgrade(pending) => {
-                let (facts, membership) = (&self.facts(now), &self.state.membership);
+                let facts = &self.facts(now);
+                let membership = &self.state.membership;
                 let actions = downgrade::failed(&pending, error, facts, membership, out);
                 self.perform_all(actions, now, out);
             }
@@ -229,7 +230,8 @@ impl Server {
             WorkWaiter::Client(id) => self.reply(id, result.map(|it| self.work_response(it)), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
             WorkWaiter::CorruptionCheck => {
-                let (facts, check) = (&self.facts(now), &mut self.maintenance.periodic);
+                let facts = &self.facts(now);
+                let check = &mut self.maintenance.periodic;
                 let actions =
                     check.hashed(result, facts, &self.state.membership, &mut self.calls, out);
                 self.perform_all(actions, now, out);

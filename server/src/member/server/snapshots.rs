@@ -318,7 +318,8 @@ impl Server {
             pins.iter().filter(|(_, pin)| is_late(pin)).map(|(id, _)| *id).collect();
         for id in late {
             let pin = &self.snapshots.pins[&id];
-            let (to, is_sent) = (pin.to, pin.is_sent);
+            let to = pin.to;
+            let is_sent = pin.is_sent;
             self.unpin(id, out);
             if is_sent {
                 self.consensus.report_snapshot(to, false);
@@ -429,12 +430,14 @@ impl Server {
         {
             self.ending.stop_as(stop);
         }
-        let (term, membership) = (self.persistence.consistent().1, &self.state.membership);
+        let term = self.persistence.consistent().1;
+        let membership = &self.state.membership;
         self.cluster.storage.adopt(recovered.storage_version, term, &self.facts(now), membership);
         self.cluster.peers.adopt(self.id(), &before.membership, membership, out);
         let SnapshotMark { index, term, .. } = recovered.mark;
         if index > 0 {
-            let (revision, digest) = (self.state.store.revision(), self.state.digest());
+            let revision = self.state.store.revision();
+            let digest = self.state.digest();
             let (voters, learners) = self.consensus.configuration();
             let is_known = |known: &ConfState| {
                 let ids = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect::<BTreeSet<u64>>();

@@ -55,7 +55,8 @@ impl Server {
             StreamKind::Range => self.range_open(id, window_bytes),
             StreamKind::KeepAlive => self.leases.open(id, window_bytes),
         }
-        let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
+        let require_leader = options.require_leader;
+        let credentials = options.credentials.clone();
         let owner = self.callers().owner_of(&credentials).unwrap_or_default();
         self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
     }

@@ -100,7 +100,8 @@ impl Cluster {
     /// Adds a member to the cluster without starting it.
     pub(super) fn add(&mut self, is_learner: bool) -> (usize, MemberId) {
         let index = self.hosts.len();
-        let (name, url) = (format!("n{}", index + 1), peer_url(index));
+        let name = format!("n{}", index + 1);
+        let url = peer_url(index);
         let mut config = self.configs[0].clone();
         config.initial_cluster += &format!(",{name}={url}");
         config.name = name;
@@ -141,7 +142,8 @@ impl Cluster {
             Some(host) => (host.log, host.database),
             None => (None, super::storage::database::Database::new()),
         };
-        let (config, seed) = (self.configs[index].clone(), [index as u8 + 1; 32]);
+        let config = self.configs[index].clone();
+        let seed = [index as u8 + 1; 32];
         self.hosts[index] = Some(Host::new(config, seed, (log, database), self.time()));
     }
 

@@ -159,7 +159,8 @@ impl Host {
     fn begin(&mut self, job: LogJob) {
         let done = match job {
             LogJob::Write { staged, arrived } => {
-                let (left, installs) = (staged.into(), arrived.is_some());
+                let left = staged.into();
+                let installs = arrived.is_some();
                 self.writing = Some(Writing { left, durable: Vec::new(), installs });
                 return;
             }

@@ -81,7 +81,8 @@ impl Draws {
     }
 
     fn delete(&mut self) -> pb::DeleteRangeRequest {
-        let (key, range_end) = (self.key(), self.key());
+        let key = self.key();
+        let range_end = self.key();
         pb::DeleteRangeRequest { key, range_end, prev_kv: self.flag() }
     }
 
@@ -116,7 +117,8 @@ impl Draws {
 
     fn txn(&mut self, depth: usize) -> pb::TxnRequest {
         let compare = (0..self.below(3)).map(|_| self.compare()).collect();
-        let (success, failure) = (self.operations(depth), self.operations(depth));
+        let success = self.operations(depth);
+        let failure = self.operations(depth);
         pb::TxnRequest { compare, success, failure }
     }
 
@@ -128,16 +130,19 @@ impl Draws {
             5 => Request::DeleteRange(self.delete()),
             6..9 => Request::Txn(self.txn(3)),
             9 => {
-                let (revision, physical) = (self.number(), self.flag());
+                let revision = self.number();
+                let physical = self.flag();
                 Request::Compact(pb::CompactionRequest { revision, physical })
             }
             10 => {
-                let (ttl, id) = (self.number(), self.number());
+                let ttl = self.number();
+                let id = self.number();
                 Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id })
             }
             11 => Request::LeaseRevoke(pb::LeaseRevokeRequest { id: self.number() }),
             12 => {
-                let (id, keys) = (self.number(), self.flag());
+                let id = self.number();
+                let keys = self.flag();
                 Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys })
             }
             13 => Request::HashKv(pb::HashKvRequest { revision: self.number() }),
@@ -177,7 +182,8 @@ fn ask_on_a_stream(cluster: &mut Cluster, draws: &mut Draws, watch: StreamId, le
 fn every_hostile_request_is_answered() {
     for seed in 0..40 {
         println!("seed {seed}");
-        let (mut cluster, mut draws) = (Cluster::ready(1), Draws::new(seed));
+        let mut cluster = Cluster::ready(1);
+        let mut draws = Draws::new(seed);
         for _ in 0..20 {
             let watch = cluster.open(0, StreamKind::Watch);
             let leases = cluster.open(0, StreamKind::KeepAlive);
@@ -212,7 +218,8 @@ fn with_append() -> (Cluster, usize, Message) {
 
 fn deliver(cluster: &mut Cluster, message: Message) {
     let to = cluster.index_of(MemberId(message.to)).expect("a member");
-    let (from, message) = (MemberId(message.from), RaftMessage(Box::new(message)));
+    let from = MemberId(message.from);
+    let message = RaftMessage(Box::new(message));
     cluster.input(to, Input::Raft { from, message });
 }
 
@@ -221,7 +228,8 @@ fn deliver(cluster: &mut Cluster, message: Message) {
 fn malformed_raft_messages_are_dropped_before_raft_sees_them() {
     let (mut cluster, follower, append) = with_append();
     assert!(append.term > 1);
-    let (stale, last) = (Message { term: 1, log_term: 1, ..append }, append.index);
+    let stale = Message { term: 1, log_term: 1, ..append };
+    let last = append.index;
     let entry = |index| Entry { term: 1, index, ..Entry::default() };
     let with = |index| Message { entries: vec![entry(index)].into(), ..stale.clone() };
     let of_kind = |msg_type| Message { msg_type, ..stale.clone() };
@@ -279,7 +287,8 @@ fn a_burst_of_costly_requests_is_answered_over_several_turns_in_order() {
         request: Box::new(Request::LeaseLeases(pb::LeaseLeasesRequest {})),
         options: CallOptions::default(),
     };
-    let (now, host) = (cluster.time(), cluster.host_mut(0));
+    let now = cluster.time();
+    let host = cluster.host_mut(0);
     host.node.queues.inputs.extend((0..200).map(list));
     for (ids, is_behind) in [(0..80, true), (80..160, true), (160..200, false)] {
         let replies = host.step(now, []).into_iter().filter_map(|output| match output {

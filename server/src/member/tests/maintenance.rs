@@ -17,7 +17,8 @@ fn compact(revision: i64) -> Request {
 }
 
 fn alarm(action: pb::alarm_request::AlarmAction, member: u64) -> Request {
-    let (action, alarm) = (action as i32, pb::AlarmType::Corrupt as i32);
+    let action = action as i32;
+    let alarm = pb::AlarmType::Corrupt as i32;
     Request::Alarm(pb::AlarmRequest { action, member_id: member, alarm })
 }
 
@@ -51,7 +52,8 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
     cluster.kill(index);
     let image = &mut cluster.database_mut(index).image;
     let (key, value) = image.rows(bucket::KEY).last().expect("a row");
-    let (key, mut value) = (key.clone(), value.to_vec());
+    let key = key.clone();
+    let mut value = value.to_vec();
     let at = value.iter().rposition(|byte| *byte == b'3').expect("the value");
     value[at] ^= 1;
     image.apply(&[crate::storage::database::BucketChange {

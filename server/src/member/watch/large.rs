@@ -23,8 +23,10 @@ impl WatchHub {
         watchers: &Matcher<W>,
         factor: usize,
     ) -> bool {
-        let (count, keys_max) = (changes.len(), self.settings.step_keys_max);
-        let (mut events, events_max) = (0, keys_max.saturating_mul(factor));
+        let count = changes.len();
+        let keys_max = self.settings.step_keys_max;
+        let mut events = 0;
+        let events_max = keys_max.saturating_mul(factor);
         let exceeds = |change: &Change| {
             watchers.find(change.key(), |_| events += 1);
             events > events_max

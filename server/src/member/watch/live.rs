@@ -76,7 +76,8 @@ impl WatchHub {
         let mut shared = BTreeMap::new();
         let is_sharing = self.settings.defect.is(Defect::WatchSharedEvents);
         let runs: Vec<_> = touched.chunk_by(|one, other| one.0 == other.0).collect();
-        let (mut rest, mut pins) = (&runs[..], Pins::default());
+        let mut rest = &runs[..];
+        let mut pins = Pins::default();
         while let Some(first) = rest.first() {
             // Neighbours that see the same events share one response.
             let watcher = self.watchers.get(first[0].0);

@@ -237,7 +237,8 @@ mod tests {
 
     /// A range from a number: one in three a single key, one in ten without an end.
     fn range(number: u64) -> KeyRange {
-        let (start, width) = (spread(number) % 40, spread(number + 1) % 12);
+        let start = spread(number) % 40;
+        let width = spread(number + 1) % 12;
         match spread(number + 2) % 10 {
             0..3 => KeyRange::Key(key(start)),
             3 => KeyRange::Span { start: key(start), end: End::Open },

@@ -246,7 +246,8 @@ fn fragments(mut response: WatchResponse, limit_bytes: usize) -> Vec<WatchRespon
     let empty = WatchResponse { fragment: true, ..response };
     let empty_bytes = empty.encoded_len();
     let mut chunks = Vec::new();
-    let (mut chunk, mut chunk_bytes) = (empty.clone(), empty_bytes);
+    let mut chunk = empty.clone();
+    let mut chunk_bytes = empty_bytes;
     for event in events {
         let bytes = encoded_bytes(&event);
         if !chunk.events.is_empty() && chunk_bytes + bytes >= limit_bytes {

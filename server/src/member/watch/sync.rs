@@ -96,7 +96,8 @@ struct Turn {
 
 impl Turn {
     fn new(seed: u64) -> Turn {
-        let (readers, held) = (Vec::new(), Vec::new());
+        let readers = Vec::new();
+        let held = Vec::new();
         Turn { matcher: Matcher::new(seed), readers, held, changes: 0, units: 0 }
     }
 
@@ -252,7 +253,8 @@ impl WatchHub {
         let others = others.into_iter().filter(|other| *other != first);
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();
-        let (mut changes, mut same) = (history.events(from).peekable(), Vec::new());
+        let mut changes = history.events(from).peekable();
+        let mut same = Vec::new();
         let mut is_large = false;
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
@@ -289,7 +291,8 @@ impl WatchHub {
             }
         };
         assert!(up_to <= self.notified, "history is read no further than synced watchers are");
-        let (units, readers) = (turn.units, turn.readers.len());
+        let units = turn.units;
+        let readers = turn.readers.len();
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
@@ -335,7 +338,8 @@ impl WatchHub {
         revision: i64,
         history: &impl History,
     ) -> Vec<Arc<StoredRow>> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (count, change) in (0..).zip(history.events(revision)) {
             if change.revision().main > revision && (bytes >= LOADED_BYTES || count >= TURN_CHANGES)
             {
@@ -438,7 +442,8 @@ impl WatchHub {
         let reader = &mut turn.readers[at];
         let bytes: u64 = reader.events.iter().map(|event| encoded_bytes(event) as u64).sum();
         reader.revisions = 0;
-        let (slot, events) = (reader.slot, std::mem::take(&mut reader.events));
+        let slot = reader.slot;
+        let events = std::mem::take(&mut reader.events);
         *turn.held(turn.readers[at].stream) -= bytes;
         self.send_events(slot, events, out);
     }

@@ -131,7 +131,8 @@ impl Log {
         if !is_before(guess) && (guess == 0 || is_before(guess - 1)) {
             return guess;
         }
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };

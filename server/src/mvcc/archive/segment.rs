@@ -90,11 +90,14 @@ impl Segment {
         if !keys.is_small() {
             keys.prefetch(changes.iter().map(Change::key));
         }
-        let (mut numbers, mut whole, mut in_use) = (Vec::new(), Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut whole = Vec::new();
+        let mut in_use = Vec::new();
         let mut unlocated = 0;
         let entry = |(index, change): (usize, &Change)| {
             let history = keys.get(change.key()).expect("a change stands under its key");
-            let (key, numbers_at) = (history.shared_key(), numbers.len() as u32);
+            let key = history.shared_key();
+            let numbers_at = numbers.len() as u32;
             let Some((len, checksum, value)) = change.row_summary() else {
                 whole.extend((!change.is_delete()).then(|| (index, change.clone())));
                 return Entry { key, numbers_at, checksum: 0 };
@@ -155,7 +158,8 @@ impl Segment {
     }
 
     fn assemble(self: &Arc<Segment>, rows: &mut Rows, index: usize) -> Change {
-        let (revision, key) = (self.revisions[index].revision(), &self.entries[index].key);
+        let revision = self.revisions[index].revision();
+        let key = &self.entries[index].key;
         if !self.has_row(index) {
             let delete = || Change::archived(revision, key, [0; 3], None);
             return self.whole(index).map_or_else(delete, Change::clone);
@@ -175,7 +179,8 @@ impl Segment {
     fn row(self: &Arc<Segment>, rows: &mut Rows, index: usize) -> Arc<StoredRow> {
         rows.in_use(index).unwrap_or_else(|| {
             let file = rows.file.as_ref().expect("only a located segment is read");
-            let (len, checksum) = (self.numbers(index)[3] as u32, self.entries[index].checksum);
+            let len = self.numbers(index)[3] as u32;
+            let checksum = self.entries[index].checksum;
             self.use_row(StoredRow::in_file(len, checksum, file, rows.offsets[index]), rows, index)
         })
     }

@@ -51,7 +51,8 @@ impl Index {
 
     /// The leaf to which a key belongs, and the lower bound of the next leaf.
     fn leaf(&self, key: &[u8]) -> (&Sorted<History>, Option<&IndexKey>) {
-        let (mut node, mut next) = (&*self.root.node, None);
+        let mut node = &*self.root.node;
+        let mut next = None;
         loop {
             match node {
                 IndexNode::Leaf(leaf) => return (leaf, next),
@@ -129,7 +130,8 @@ impl Index {
     fn insert(&mut self, history: History) {
         if let Some((bound, upper)) = self.root.insert(history) {
             let changed = upper.census.changed;
-            let (bounds, children) = (Sorted::new(vec![bound]), vec![self.root.clone(), upper]);
+            let bounds = Sorted::new(vec![bound]);
+            let children = vec![self.root.clone(), upper];
             self.root = Subtree::new(IndexNode::Branch { bounds, children }, changed);
         }
     }

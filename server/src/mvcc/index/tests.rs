@@ -40,7 +40,8 @@ impl Both {
     /// Checks a random range, at a random revision from `oldest` on.
     fn check(&self, oldest: i64, rng: &mut ChaCha8Rng) {
         let Both { index, model, revision } = self;
-        let (start, last) = (draw_key(rng), draw_key(rng));
+        let start = draw_key(rng);
+        let last = draw_key(rng);
         index.prefetch([&start[..], &last[..]].into_iter());
         assert_eq!(index.len(), model.len());
         assert_eq!(index.get(&start).map(History::key), model.get(&start).map(|_| &start[..]));
@@ -66,7 +67,8 @@ fn the_index_matches_an_ordered_map_and_clones_are_unaffected_by_writes() {
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut both = Both::default();
     for _ in 0..2 {
-        let (mut keys, oldest) = (Vec::new(), both.revision);
+        let mut keys = Vec::new();
+        let oldest = both.revision;
         while keys.len() < 600 {
             let key = draw_key(rng);
             keys.extend((!both.model.contains_key(&key)).then(|| key.clone()));

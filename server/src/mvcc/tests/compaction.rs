@@ -28,7 +28,8 @@ fn compaction_accepts_the_revisions_that_etcd_accepts() {
             assert!(answer.is_err() || answer.unwrap().header.unwrap().revision == 6);
         }
     };
-    let (compacted, future) = (Err(ApiError::Compacted), Err(ApiError::FutureRevision));
+    let compacted = Err(ApiError::Compacted);
+    let future = Err(ApiError::FutureRevision);
     check(&[(0, Ok(())), (0, compacted), (-1, compacted)]);
     check(&[(-1, compacted), (7, future), (6, Ok(())), (6, compacted), (5, compacted)]);
     check(&[(3, Ok(())), (3, compacted), (4, Ok(()))]);

@@ -66,8 +66,8 @@ fn keys_created_during_a_list_cost_its_pages_a_leaf_each_and_its_chunks_nothing(
             (0..10).for_each(|number| put(world, format!("k{:06}x", 4_000 + number * 100)));
         }
     };
-    let (quiet, busy) =
-        (list(5_000, Counting::Range, |_, _| {}), list(5_000, Counting::Range, create));
+    let quiet = list(5_000, Counting::Range, |_, _| {});
+    let busy = list(5_000, Counting::Range, create);
     assert!((quiet + 1..quiet + 100 * 10 * FANOUT as u64).contains(&busy), "{quiet}, {busy}");
     assert!(list(5_000, Counting::Chunk, create) <= 5_000 + 100 + 10);
 }

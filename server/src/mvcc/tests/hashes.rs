@@ -93,7 +93,8 @@ fn a_store_without_live_keys_hashes_the_rows_left_by_compaction() {
         );
         world
     };
-    let (mut sliced, mut complete) = (build(), build());
+    let mut sliced = build();
+    let mut complete = build();
     sliced.compact(3);
     complete.compact_fully(3);
     assert_eq!(hash(&sliced, 4), hash(&complete, 4));

@@ -282,7 +282,8 @@ impl Run {
 
     fn restart(&mut self) {
         let store = &self.reborn.store;
-        let (finished, scheduled) = (store.finished_compact_revision(), store.compact_revision());
+        let finished = store.finished_compact_revision();
+        let scheduled = store.compact_revision();
         self.reborn = restored(store, finished, scheduled);
         let budget = self.draw.below(20);
         self.reborn.store.compact_slice(budget);

@@ -134,7 +134,8 @@ fn a_transaction_that_cannot_be_executed_has_no_effect() {
         assert_eq!(world.store.digest(), digest);
         assert_eq!(world.store.revision(), 4);
     };
-    let (no_lease, no_key) = ("requested lease not found", "key not found");
+    let no_lease = "requested lease not found";
+    let no_key = "key not found";
     let future = "mvcc: required revision is a future revision";
     check("txn [] { put c 1 ; put d 1 lease=9 } { }", no_lease);
     check("txn [] { put c 1 ; put d '' ignore-value } { }", no_key);
@@ -183,7 +184,8 @@ fn negative_revisions_in_a_transaction_are_compared_literally() {
 
 #[test]
 fn an_unanswered_transaction_has_the_same_effect() {
-    let (mut answered, mut unanswered) = (world(), world());
+    let mut answered = world();
+    let mut unanswered = world();
     let request =
         txn("txn [] { get a ; put c 1 prev lease=7 ; del a prev ; txn [] { put d 1 } { } } { }");
     answered.store.txn(&request, &mut answered.lessor).unwrap();

@@ -82,7 +82,8 @@ pub(super) fn at_start(
     mut database: Database,
     lines: &mut Vec<LogLine>,
 ) -> Result<Database, Failure> {
-    let (now, threshold) = (database.size(), layout.defragment_from_bytes);
+    let now = database.size();
+    let threshold = layout.defragment_from_bytes;
     if threshold == 0 {
         return Ok(database);
     }

@@ -60,7 +60,8 @@ impl BoltEngine {
             // Recreating the bucket would hide the loss of its rows.
             return Err(DatabaseError::NoBucket { path: path.to_owned(), bucket });
         }
-        let (places, disk) = (bolt.reader().map(Places::new), Arc::clone(disk));
+        let places = bolt.reader().map(Places::new);
+        let disk = Arc::clone(disk);
         Ok(Database { bolt, disk, engine: *self, places, deleted: Vec::new() })
     }
 
@@ -109,7 +110,8 @@ impl Database {
 
     /// The current size.
     pub fn size(&self) -> DatabaseSize {
-        let (total_bytes, in_use_bytes) = (self.bolt.size_bytes(), self.bolt.in_use_bytes());
+        let total_bytes = self.bolt.size_bytes();
+        let in_use_bytes = self.bolt.in_use_bytes();
         DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 

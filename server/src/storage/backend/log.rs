@@ -109,7 +109,8 @@ impl LogStore {
         mark: &SnapshotMark,
         members: &MembersImage,
     ) -> Result<(), Failure> {
-        let (disk, dir) = (&*self.disk, &*self.layout.snap_dir);
+        let disk = &*self.disk;
+        let dir = &*self.layout.snap_dir;
         files::write_snapshot(disk, dir, mark, members)
             .and_then(|()| disk.sync_dir(dir).map_err(Cause::io("fsync", dir)))
             .map_err(Failure::fatal("failed to save Raft snapshot"))
@@ -138,7 +139,8 @@ impl LogStore {
         }
         let Layout { snap_dir, max_wals, max_snapshots, .. } = &self.layout;
         let is_recorded = |index| index <= self.recorded;
-        let (disk, lines) = (&*self.disk, &mut self.lines);
+        let disk = &*self.disk;
+        let lines = &mut self.lines;
         let purged = files::purge_snapshots(disk, snap_dir, *max_snapshots, is_recorded, lines);
         purged.map_err(Failure::fatal::<Cause>("failed to purge snap file"))?;
         let Some(wal) = self.writer.wal().filter(|_| *max_wals > 0) else { return Ok(()) };

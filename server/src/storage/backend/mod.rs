@@ -321,7 +321,8 @@ impl Backend {
     fn defragment(&mut self) -> Result<DatabaseAnswer, Failure> {
         self.building += 1;
         let copy = self.at(&format!("{}{}", files::DEFRAGMENTING, self.building));
-        let (database, lines) = (&mut self.database, &mut self.lines);
+        let database = &mut self.database;
+        let lines = &mut self.lines;
         if let Err(error) = defragment::copy(&*self.disk, &self.layout, database, &copy, lines) {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
@@ -331,7 +332,8 @@ impl Backend {
 
     /// Switches to a defragmented copy of the database.
     fn take_copy(&mut self, copy: &Path) -> Result<(), Failure> {
-        let (before, lines) = (self.database.size(), &mut self.lines);
+        let before = self.database.size();
+        let lines = &mut self.lines;
         let mut taken =
             defragment::take(&self.disk, &self.engine, &self.layout, before, copy, lines)?;
         if let Some(places) = self.database.places() {
@@ -360,7 +362,8 @@ fn take_received(
     index: u64,
     open: Option<Database>,
 ) -> Result<Database, Cause> {
-    let (from, to) = (join(dir, &files::received(index)), join(dir, DATABASE));
+    let from = join(dir, &files::received(index));
+    let to = join(dir, DATABASE);
     if !disk.exists(&from).map_err(Cause::io("stat", &*from))? {
         return Err(Cause::NoSnapshotDatabase { index });
     }

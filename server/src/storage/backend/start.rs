@@ -52,7 +52,8 @@ pub fn open(
     settings: WalSettings,
     lines: &mut Vec<LogLine>,
 ) -> Result<Opened, Failure> {
-    let (wal_dir, database) = (layout.wal_dir.clone(), named(&layout));
+    let wal_dir = layout.wal_dir.clone();
+    let database = named(&layout);
     let opened = begin(disk, engine, layout, settings, lines);
     opened.map_err(|failure| failure.opening(&wal_dir, &database))
 }
@@ -64,7 +65,8 @@ fn begin(
     settings: WalSettings,
     lines: &mut Vec<LogLine>,
 ) -> Result<Opened, Failure> {
-    let (dir, wal_dir) = (&*layout.snap_dir, &*layout.wal_dir);
+    let dir = &*layout.snap_dir;
+    let wal_dir = &*layout.wal_dir;
     let defect = settings.planted;
     if defect.is(Defect::SnapTmpUsed) {
         let taken =
@@ -73,7 +75,9 @@ fn begin(
     }
     let Survey { database, has_log, chosen, v2_members } =
         survey(disk, engine, &layout, defect, lines)?;
-    let (path, existed, mark) = (join(dir, DATABASE), database.is_some(), chosen.mark);
+    let path = join(dir, DATABASE);
+    let existed = database.is_some();
+    let mark = chosen.mark;
     prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(REFUSED))?;
     let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
@@ -212,7 +216,8 @@ fn create_database(
     engine: &BoltEngine,
     dir: &Path,
 ) -> Result<Database, Failure> {
-    let (building, path) = (join(dir, &format!("{}0", files::BUILDING)), join(dir, DATABASE));
+    let building = join(dir, &format!("{}0", files::BUILDING));
+    let path = join(dir, DATABASE);
     engine.create(disk, &building).map_err(Failure::panic(UNOPENED))?;
     replace(&**disk, dir, &building, &path).map_err(Failure::panic(UNOPENED))?;
     engine.open(disk, &path).map_err(Failure::panic(UNOPENED))

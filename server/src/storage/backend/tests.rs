@@ -123,7 +123,8 @@ fn with_snapshot() -> (MemoryDisk, Opened) {
 fn receive(backend: &mut Backend, index: u64, body: &[u8]) -> Result<DatabaseImage, Cause> {
     let mut chunks = body.chunks(CHUNK).peekable();
     while let Some(bytes) = chunks.next() {
-        let (bytes, is_last) = (Bytes::copy_from_slice(bytes), chunks.peek().is_none());
+        let bytes = Bytes::copy_from_slice(bytes);
+        let is_last = chunks.peek().is_none();
         if let Some(image) = backend.receive(CallId(1), index, &Chunk { bytes, is_last })? {
             return Ok(image);
         }

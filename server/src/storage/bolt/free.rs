@@ -45,7 +45,8 @@ impl Freelist {
         assert!(extent.id >= 2 && extent.pages > 0, "the meta pages are never free");
         assert!(!self.overlaps(extent), "a page is free once");
         self.count += extent.pages;
-        let (mut from, mut pages) = (extent.id, extent.pages);
+        let mut from = extent.id;
+        let mut pages = extent.pages;
         if let Some((&before, &size)) = self.free.range(..from).next_back()
             && before + size == from
         {

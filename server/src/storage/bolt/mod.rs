@@ -375,7 +375,8 @@ impl Shared {
         self.pager.keep(pages);
         let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
         self.free.free_pending(meta.txid, freed);
-        let (txid, size_bytes) = (meta.txid, meta.size_bytes());
+        let txid = meta.txid;
+        let size_bytes = meta.size_bytes();
         Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes(), freed_bytes })
     }
 

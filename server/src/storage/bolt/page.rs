@@ -246,7 +246,8 @@ impl BucketValue {
         if value.len() < BUCKET_HEAD {
             return Err(BucketFault::Short);
         }
-        let (root, sequence) = (u64_at(&value, 0), u64_at(&value, 8));
+        let root = u64_at(&value, 0);
+        let sequence = u64_at(&value, 8);
         if root != 0 {
             return Ok(BucketValue { root, sequence, inline: None });
         }

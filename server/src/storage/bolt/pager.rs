@@ -122,7 +122,8 @@ impl Pager {
         let sizes = PAGE_BYTES_MIN..=PAGE_BYTES_MAX;
         assert!(page_bytes.is_power_of_two() && sizes.contains(&page_bytes), "a page's size");
         self.page_bytes = page_bytes as usize;
-        let (root_sequence, freelist) = (0, 2);
+        let root_sequence = 0;
+        let freelist = 2;
         let meta =
             |txid| Meta { page_bytes, root: 3, root_sequence, freelist, high_water: 4, txid };
         let mut bytes = meta(0).encode(0);
@@ -282,7 +283,8 @@ impl Pager {
 
     /// Contiguous pages, which also remain at the front of `ahead`.
     fn read_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
-        let (at, len) = (id * self.page_bytes as u64, pages as usize * self.page_bytes);
+        let at = id * self.page_bytes as u64;
+        let len = pages as usize * self.page_bytes;
         let mut ahead = self.ahead.borrow_mut();
         match at.checked_sub(ahead.at).filter(|skipped| *skipped <= ahead.bytes.len() as u64) {
             Some(skipped) => (ahead.at, ahead.bytes) = (at, ahead.bytes.slice(skipped as usize..)),
@@ -424,7 +426,8 @@ struct Slot {
 
 impl Cache {
     fn new(limit: usize) -> Cache {
-        let (pages, round) = (BTreeMap::new(), VecDeque::new());
+        let pages = BTreeMap::new();
+        let round = VecDeque::new();
         Cache { limit, held: 0, pages, round, spare: Vec::new() }
     }
 

@@ -158,7 +158,8 @@ impl Work<'_> {
         root: &mut Link,
         keys: impl Iterator<Item = Bytes>,
     ) -> Result<Result<bool, Incompatible>, BoltError> {
-        let (mut keys, mut has_deleted) = (keys.peekable(), false);
+        let mut keys = keys.peekable();
+        let mut has_deleted = false;
         while let Some(key) = keys.next() {
             let leaf = self.leaf(root, &key)?;
             let rows = leaf.rows();
@@ -328,7 +329,8 @@ impl Work<'_> {
         }
         if let Some(behind) = edit::behind(&page, &spilled) {
             let more = behind.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
-            let (len, size) = (page.len() + behind.len(), page.used() + more);
+            let len = page.len() + behind.len();
+            let size = page.used() + more;
             if fits_one_page(len, size, self.pager.page_bytes()) {
                 let encode =
                     |to: &mut _, index| encode_branch_edit(to, index, &page, &spilled, behind);

@@ -150,7 +150,8 @@ impl<'a> Transaction<'a> {
             Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
-        let (sequence, fill_percent) = (value.sequence, FILL_PERCENT);
+        let sequence = value.sequence;
+        let fill_percent = FILL_PERCENT;
         Ok(self.add(Open { name: row.key, tree, sequence, fill_percent, is_changed: false }))
     }
 
@@ -188,7 +189,8 @@ impl<'a> Transaction<'a> {
         let root = std::mem::replace(&mut self.root, Link::Page(0));
         let root = self.work.spill(root, FILL_PERCENT)?;
         if self.meta.freelist != NO_FREELIST {
-            let (id, base) = (self.meta.freelist, self.work.base);
+            let id = self.meta.freelist;
+            let base = self.work.base;
             let (_, pages) = self.work.pager.read_freelist(id, base)?;
             self.work.freed.push(Extent { id, pages });
         }

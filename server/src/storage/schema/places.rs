@@ -128,7 +128,8 @@ impl Tracked {
         let placed = leaves.placed_rows().filter_map(|row| {
             Some((put_at(row.key)?, row.offset.map_or(Placed::Inline(row.value), Placed::At)))
         });
-        let (mut placed, mut within) = (placed.peekable(), Vec::new());
+        let mut placed = placed.peekable();
+        let mut within = Vec::new();
         while let Some((revision, place)) = placed.next() {
             let is_unsealed = self.segments.back().is_none_or(|it| bounds(it).1 < revision);
             let later = match is_unsealed {

@@ -33,7 +33,8 @@ fn check(change: &BucketChange, expected: &str) {
 fn store_with(requests: &[(&str, &str)]) -> (Store, Vec<BucketChange>) {
     let retry = std::time::Duration::from_secs(7);
     let mut lessor = Lessor::new(LessorConfig { ttl_seconds_min: 2, retry, checkpoint: false });
-    let (mut store, mut changes) = (Store::new(), Vec::new());
+    let mut store = Store::new();
+    let mut changes = Vec::new();
     for (key, value) in requests {
         let key = Bytes::copy_from_slice(key.as_bytes());
         if *value == "-" {

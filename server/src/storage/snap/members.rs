@@ -139,7 +139,8 @@ struct Attributes<'a> {
 
 impl EncodedNode {
     fn new(path: String, index: usize) -> EncodedNode {
-        let (created, modified) = (index, index);
+        let created = index;
+        let modified = index;
         EncodedNode {
             path,
             created,

@@ -330,7 +330,8 @@ impl Wal {
         let name = SegmentName { sequence, first_index: self.last_index.saturating_add(1) };
         let building = join(&self.dir, &format!("{}.tmp", name.sequence % 2));
         self.disk.remove_if_exists(&building).map_err(WalError::io("remove", &building))?;
-        let (bytes, chain) = (self.settings.segment_bytes, self.tail.chain());
+        let bytes = self.settings.segment_bytes;
+        let chain = self.tail.chain();
         let mut tail = Tail::create(&*self.disk, building.clone(), bytes, chain)?;
         tail.put(|encoder, buffer| {
             encoder.crc(buffer);

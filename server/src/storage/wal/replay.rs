@@ -244,7 +244,8 @@ fn decode_state(record: &Record<'_>) -> Result<HardState, WalError> {
 fn decode_snapshot(record: &Record<'_>) -> Result<SnapshotMark, WalError> {
     let decoded = walpb::Snapshot::decode(record.data);
     let decoded = decoded.map_err(|_| damaged(record, "not a snapshot record"))?;
-    let (index, term) = (decoded.index(), decoded.term());
+    let index = decoded.index();
+    let term = decoded.term();
     Ok(SnapshotMark { index, term, conf_state: decoded.conf_state })
 }
 

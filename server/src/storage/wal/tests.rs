@@ -472,7 +472,8 @@ fn random_records_with_valid_checksums_cause_no_panic() {
     let mut rng = ChaCha8Rng::seed_from_u64(21);
     let mut accepted = 0;
     for round in 0..20_000 {
-        let (mut segment, mut chain) = (Vec::new(), 0);
+        let mut segment = Vec::new();
+        let mut chain = 0;
         let mut put = |kind, data: &[u8]| {
             chain = crc32c::crc32c_append(chain, data);
             record::put_frame(&mut segment, kind, chain, Some([data, &[]]));

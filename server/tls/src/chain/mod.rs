@@ -133,7 +133,8 @@ impl Roots {
         subjects.insert(leaf.subject.as_raw());
         let candidates = subjects.into_iter().filter_map(|it| self.by_subject.get(it)).flatten();
         let roots: Vec<_> = candidates.filter_map(|der| certificate::parse(der).ok()).collect();
-        let (store, signatures) = (roots.iter().cloned().collect(), Signatures::default());
+        let store = roots.iter().cloned().collect();
+        let signatures = Signatures::default();
         let validator =
             Validator::with_policy_and_backend(store, Rules { usage, now }, &signatures);
         let Err(failures) = validator.validate(leaf, &intermediates.iter().cloned().collect())
@@ -252,7 +253,8 @@ fn check_key_length(certificate: &Certificate<'_>) -> Result<(), String> {
 
 fn check_dates(certificate: &Certificate<'_>, now: Wall) -> Result<(), String> {
     let nanos = |time: ASN1Time| time.to_datetime().unix_timestamp_nanos();
-    let (from, until) = (certificate.validity.not_before, certificate.validity.not_after);
+    let from = certificate.validity.not_before;
+    let until = certificate.validity.not_after;
     if (nanos(from)..=nanos(until)).contains(&now.unix_nanos().into()) {
         return Ok(());
     }
@@ -295,7 +297,8 @@ fn check_alone(certificate: &Certificate<'_>, now: Wall) -> Result<(), String> {
 
 /// Checks that the certificate at `at` may sign the one before it.
 fn check_issuer(chain: &[&Certificate<'_>], at: usize) -> Result<(), String> {
-    let (issuer, intermediates) = (chain[at], at - 1);
+    let issuer = chain[at];
+    let intermediates = at - 1;
     let basic = extension!(issuer, BasicConstraints);
     // Before version 3, nothing could mark a CA: being trusted is enough.
     let is_old_root = issuer.version != X509Version::V3 && at == chain.len() - 1;

@@ -114,7 +114,8 @@ fn domain_of_uri(text: &str) -> Option<String> {
 /// Whether a name is `base` or a subdomain of it; with a leading dot, only the latter. A wildcard
 /// is excluded if any name that it stands for is.
 fn is_under(name: &str, base: &str, list: List) -> bool {
-    let (name, base) = (name.to_ascii_lowercase(), base.to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let base = base.to_ascii_lowercase();
     let is_boundary = |rest: &str| rest.is_empty() || rest.ends_with('.') || base.starts_with('.');
     let parent = |domain: &str| domain.split_once('.').map(|(_, parent)| parent.to_owned());
     let may_stand_for =

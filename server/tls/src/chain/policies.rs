@@ -28,8 +28,9 @@ impl Countdown {
 /// Whether a chain, leaf first, meets its policy constraints. Those of the trusted CA do not count.
 pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let [leaf, intermediates @ .., _] = chain else { return true };
-    let (mut explicit, mut mapping, mut any) =
-        (Countdown::NEVER, Countdown::NEVER, Countdown::NEVER);
+    let mut explicit = Countdown::NEVER;
+    let mut mapping = Countdown::NEVER;
+    let mut any = Countdown::NEVER;
     let mut valid = BTreeSet::from([ANY]);
     let mut has_tree = true;
     for authority in intermediates.iter().rev() {

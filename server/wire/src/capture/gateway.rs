@@ -40,7 +40,8 @@ struct Direction {
 impl Default for GatewayCapture {
     fn default() -> GatewayCapture {
         let of = |reader| Direction { reader, input: BytesMut::new(), body: BytesMut::new() };
-        let (requests, responses) = (of(Reader::of_requests()), of(Reader::of_responses()));
+        let requests = of(Reader::of_requests());
+        let responses = of(Reader::of_responses());
         let (unanswered, last, status) = Default::default();
         GatewayCapture { requests, responses, unanswered, last, status }
     }

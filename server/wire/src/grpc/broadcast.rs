@@ -84,7 +84,8 @@ impl SharedResponses {
         self.all.iter().map(move |(response, events)| {
             let mut first = Vec::new();
             write_head(&mut first, response, watch_id, events.len());
-            let (bytes, mut rest) = (events.len(), events.clone());
+            let bytes = events.len();
+            let mut rest = events.clone();
             let part =
                 move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(PART_BYTES)));
             let later = Some(Later::new(bytes, std::iter::from_fn(part)));
@@ -96,7 +97,8 @@ impl SharedResponses {
     pub(super) fn messages(&mut self, watch_id: i64) -> &[Bytes] {
         self.encoded.take_if(|(last, _)| *last != watch_id);
         let encode = || {
-            let (mut parts, mut part) = (Vec::new(), Vec::new());
+            let mut parts = Vec::new();
+            let mut part = Vec::new();
             for (response, events) in &self.all {
                 write_head(&mut part, response, watch_id, events.len());
                 match events.len() < SHARED_BYTES {
@@ -145,7 +147,8 @@ mod tests {
 
     #[test]
     fn broadcasts_are_not_batched_for_watchers_that_share_a_stream() {
-        let (mut broadcasts, watchers) = (Broadcasts::default(), [(1, 0), (2, 0), (1, 1)]);
+        let mut broadcasts = Broadcasts::default();
+        let watchers = [(1, 0), (2, 0), (1, 1)];
         broadcasts.push(broadcast(1, &watchers));
         assert!(!broadcasts.accepts(&broadcast(2, &watchers)));
     }
@@ -153,7 +156,8 @@ mod tests {
     #[test]
     fn each_recipient_gets_the_bytes_that_it_would_get_alone() {
         let watchers = [(1, i64::MAX), (2, 0), (3, 0), (4, -5), (5, 128)];
-        let (mut broadcasts, sizes) = (Broadcasts::default(), [1, SHARED_BYTES, 2, 3]);
+        let mut broadcasts = Broadcasts::default();
+        let sizes = [1, SHARED_BYTES, 2, 3];
         for size in sizes {
             assert!(broadcasts.accepts(&broadcast(size, &watchers)));
             broadcasts.push(broadcast(size, &watchers));

@@ -280,7 +280,8 @@ impl Ending {
 
 /// Decodes a percent-encoded string.
 fn unescaped(text: &[u8]) -> String {
-    let (mut plain, mut left) = (Vec::new(), text);
+    let mut plain = Vec::new();
+    let mut left = text;
     while let Some((first, rest)) = left.split_first() {
         let digits = rest.first_chunk::<2>().and_then(|digits| std::str::from_utf8(digits).ok());
         let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
@@ -338,7 +339,8 @@ mod tests {
         fn exchange(&mut self) -> Vec<ChannelEvent> {
             let mut received = Vec::new();
             loop {
-                let (up, down) = (self.channel.take_output(), std::mem::take(self.server.output()));
+                let up = self.channel.take_output();
+                let down = std::mem::take(self.server.output());
                 self.server.drained(Monotonic::ZERO, &mut self.inputs);
                 if up.is_empty() && down.is_empty() {
                     return received;
@@ -384,7 +386,8 @@ mod tests {
             panic!("one request: {:?}", both.inputs.len())
         };
         assert_eq!((**request).clone(), put);
-        let (id, answer) = (*id, Response::Put(pb::PutResponse::default()));
+        let id = *id;
+        let answer = Response::Put(pb::PutResponse::default());
         both.server.reply(id, Ok(answer.clone().into()));
         let received = both.exchange();
         let [

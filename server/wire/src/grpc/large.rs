@@ -69,7 +69,8 @@ impl LargeResponses {
     /// Keeps a large response for `advance`, and returns any other.
     #[inline]
     pub fn admit(&mut self, id: RequestId, response: Response) -> Option<Answer> {
-        let (size, is_large) = (AnswerSize::of(&response), |keys| keys > self.keys_max);
+        let size = AnswerSize::of(&response);
+        let is_large = |keys| keys > self.keys_max;
         let parts = match response {
             Response::Range(it) if is_large(it.elements()) => Parts::of(it),
             Response::DeleteRange(it) if is_large(it.elements()) => Parts::of(it),
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_large_response_is_measured_in_slices_and_freed_in_slices_if_abandoned() {
-        let (mut large, key) = (LargeResponses::new(2), Bytes::from(vec![1; 9]));
+        let mut large = LargeResponses::new(2);
+        let key = Bytes::from(vec![1; 9]);
         let range = |keys| {
             let kvs = vec![KeyValue { key: key.clone(), ..KeyValue::default() }; keys];
             RangeResponse { kvs, ..RangeResponse::default() }

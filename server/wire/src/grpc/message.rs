@@ -89,7 +89,8 @@ impl Framed {
 
     /// The size and the parts of what follows the prefix.
     pub fn into_payload(self) -> (usize, impl Iterator<Item = Bytes> + Send) {
-        let (bytes, first) = (self.len() - PREFIX_BYTES, self.first.slice(PREFIX_BYTES..));
+        let bytes = self.len() - PREFIX_BYTES;
+        let first = self.first.slice(PREFIX_BYTES..);
         (bytes, std::iter::once(first).chain(self.later.into_iter().flatten()))
     }
 }
@@ -269,7 +270,8 @@ mod tests {
             let framed = Compressor::default().apply(frame(&put()).into(), compresses).first;
             let two: Vec<u8> = framed.iter().chain(&framed).copied().collect();
             for size in 1..two.len() {
-                let (mut messages, mut seen) = (Messages::default(), Vec::new());
+                let mut messages = Messages::default();
+                let mut seen = Vec::new();
                 for part in two.chunks(size) {
                     seen.extend(messages.push(Bytes::copy_from_slice(part)));
                     while let Some(message) = messages.next(1000).unwrap() {
@@ -296,7 +298,8 @@ mod tests {
             assert_eq!(framed.later.is_some(), is_later);
             let sent = compressor.apply(framed, true);
             assert_eq!(sent.first[0], flag);
-            let (mut messages, mut received) = (Messages::default(), Vec::new());
+            let mut messages = Messages::default();
+            let mut received = Vec::new();
             for part in std::iter::once(sent.first).chain(sent.later.into_iter().flatten()) {
                 messages.feed(part, |it, _| received.push(it)).unwrap();
             }

@@ -452,7 +452,8 @@ impl GrpcConnection {
     fn send_health(&mut self, stream: u32) {
         let call = self.calls.get_mut(stream).expect("only an open call is told the health");
         let question = call.question.expect("a question precedes its answer");
-        let (fields, response) = (call.begin_answer(), question.answer(self.health));
+        let fields = call.begin_answer();
+        let response = question.answer(self.health);
         self.tally.of(call.method.path()).send(1, response.len());
         let response = self.compressor.apply(response.into(), call.compresses);
         self.send(stream, fields, response);
@@ -501,7 +502,8 @@ impl GrpcConnection {
         self.tally.of(call.method.path()).send(1, message.len());
         let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);
-        let (fields, is_done) = (call.begin_answer(), call.answered());
+        let fields = call.begin_answer();
+        let is_done = call.answered();
         self.send(stream, fields, message);
         if is_done {
             self.finish_stream(stream, inputs);

@@ -95,7 +95,8 @@ impl Parts {
     }
 
     fn list(&mut self, tag: u32, elements: Vec<impl Element>) {
-        let (rest, measured) = (elements.into_iter(), (0, 0));
+        let rest = elements.into_iter();
+        let measured = (0, 0);
         let list = Repeated { tag, rest, measured, value: None, tail: Vec::new() };
         self.0.push_back(Piece::List(Box::new(list)));
     }
@@ -304,7 +305,8 @@ mod tests {
     use super::*;
 
     fn check(message: impl Divisible + Clone) {
-        let (mut parts, mut unsent) = (Parts::of(message.clone()), Parts::of(message.clone()));
+        let mut parts = Parts::of(message.clone());
+        let mut unsent = Parts::of(message.clone());
         let slices = message.elements().div_ceil(7).max(1);
         for slice in 1..=slices {
             let length = (slice == slices).then(|| message.encoded_len());
@@ -331,7 +333,8 @@ mod tests {
     fn parts_are_small_and_add_up_to_the_whole_encoding() {
         let shared = SHARED_BYTES;
         for sizes in [&[][..], &[3], &[shared + 1], &[0, shared, 9], &[shared; 3], &[999; 500]] {
-            let (header, kvs) = (Some(Default::default()), pairs(sizes));
+            let header = Some(Default::default());
+            let kvs = pairs(sizes);
             let range = pb::RangeResponse { header, kvs: kvs.clone(), more: true, count: 9 };
             check(range.clone());
             check(pb::RangeStreamResponse { range_response: Some(range.clone()) });

@@ -26,8 +26,10 @@ impl Parent {
     /// Parses the header. A malformed value is treated as absent.
     pub(super) fn read(field: &[u8]) -> Option<Parent> {
         let mut parts = std::str::from_utf8(field).ok()?.trim().split('-');
-        let (version, trace, span, flags) =
-            (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+        let version = parts.next()?;
+        let trace = parts.next()?;
+        let span = parts.next()?;
+        let flags = parts.next()?;
         let [version] = bytes(version)?;
         let [flags] = bytes(flags)?;
         let is_known = version < 0xff && (version > 0 || parts.next().is_none());
@@ -56,7 +58,8 @@ mod tests {
 
     #[test]
     fn traceparent_is_parsed_and_malformed_values_are_ignored() {
-        let (trace, span) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+        let trace = "0af7651916cd43dd8448eb211c80319c";
+        let span = "b7ad6b7169203331";
         let read = |text: String| Parent::read(text.as_bytes());
         let parent = read(format!("00-{trace}-{span}-01")).unwrap();
         assert_eq!((parent.trace[0], parent.span[7], parent.is_sampled), (0x0a, 0x31, true));

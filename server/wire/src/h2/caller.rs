@@ -72,7 +72,8 @@ impl Framer for Encoder {
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
         let mut block = Vec::new();
         self.encode(fields, &mut block);
-        let (mut kind, mut parts) = (Kind::Headers, block.chunks(PAYLOAD_MAX).peekable());
+        let mut kind = Kind::Headers;
+        let mut parts = block.chunks(PAYLOAD_MAX).peekable();
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { flag::END_HEADERS } else { 0 };
             write(out, kind, flags, stream, part);
@@ -217,7 +218,9 @@ impl Caller {
     }
 
     fn frame(&mut self, frame: Frame, answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        let (head, id, is_last) = (frame.head, frame.head.stream, frame.is_last());
+        let head = frame.head;
+        let id = frame.head.stream;
+        let is_last = frame.is_last();
         if !self.is_ready && head.kind != Some(Kind::Settings) {
             return Err(Broken("the first frame is not SETTINGS"));
         }
@@ -256,7 +259,9 @@ impl Caller {
     }
 
     fn data(&mut self, frame: Frame, answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        let (id, is_last, data) = (frame.head.stream, frame.is_last(), frame.payload);
+        let id = frame.head.stream;
+        let is_last = frame.is_last();
+        let data = frame.payload;
         // Padding counts against the window too.
         self.unacknowledged += frame.head.length as u32;
         if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {

@@ -88,7 +88,8 @@ impl Decoder {
         fields: &mut Vec<Field>,
     ) -> Result<bool, BadBlock> {
         let mut left = Reader { bytes: block };
-        let (mut size, mut may_resize) = (0, true);
+        let mut size = 0;
+        let mut may_resize = true;
         while let Some(&first) = left.bytes.first() {
             let field = match first.leading_zeros() {
                 0 => self.indexed(left.integer(7)?)?,
@@ -334,7 +335,8 @@ mod tests {
 
     #[test]
     fn fields_round_trip_and_take_one_byte_when_repeated() {
-        let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
+        let mut encoder = Encoder::default();
+        let mut decoder = Decoder::default();
         let fields = |message: &str| -> Fields {
             vec![
                 (":status", "200".into()),
@@ -375,7 +377,8 @@ mod tests {
 
     #[test]
     fn fields_beyond_the_limit_are_dropped_but_still_update_the_table() {
-        let (mut decoder, mut fields) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut fields = Vec::new();
         let block = b"\x40\x01a\x01b\x40\x01c\x01d";
         assert_eq!(decoder.decode(block, 34, &mut fields), Ok(false));
         assert_eq!((fields.len(), decoder.table.len()), (1, 2));

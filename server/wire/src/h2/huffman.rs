@@ -45,7 +45,8 @@ const CODE: Code = code();
 
 const fn code() -> Code {
     let mut lengths = [0; 257];
-    let (mut run, mut symbol) = (0, 0);
+    let mut run = 0;
+    let mut symbol = 0;
     while run < LENGTHS.len() {
         let mut left = LENGTHS[run].0;
         while left > 0 {
@@ -55,7 +56,9 @@ const fn code() -> Code {
         run += 1;
     }
     let mut code = Code { symbols: [0; 257], first: [0; 31], start: [0; 31], short: [(0, 0); 256] };
-    let (mut length, mut next, mut index) = (1, 0, 0);
+    let mut length = 1;
+    let mut next = 0;
+    let mut index = 0;
     while length <= 30 {
         code.first[length] = next;
         code.start[length] = index;
@@ -98,7 +101,8 @@ pub fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(coded.len() * 8 / 5);
     let mut bytes = coded.iter();
     // The pending bits, left-aligned, and their count.
-    let (mut bits, mut count) = (0_u64, 0);
+    let mut bits = 0_u64;
+    let mut count = 0;
     loop {
         while count <= 56
             && let Some(byte) = bytes.next()

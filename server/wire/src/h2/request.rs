@@ -30,7 +30,9 @@ impl Head {
     pub(super) fn of(fields: Vec<Field>) -> Option<Head> {
         let mut head = Head::default();
         let mut scheme = None;
-        let (mut method, mut path, mut authority) = (None, None, None);
+        let mut method = None;
+        let mut path = None;
+        let mut authority = None;
         for field in fields {
             if !field.name.starts_with(b":") {
                 if !is_allowed(&field) {

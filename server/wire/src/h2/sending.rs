@@ -196,7 +196,8 @@ impl Connection {
         let block = self.output.split_off(start + HEAD_BYTES);
         self.output.truncate(start);
         let mut parts = block.chunks(PAYLOAD_MAX).peekable();
-        let (mut kind, mut flags) = (Kind::Headers, ends);
+        let mut kind = Kind::Headers;
+        let mut flags = ends;
         while let Some(part) = parts.next() {
             if parts.peek().is_none() {
                 flags |= flag::END_HEADERS;

@@ -10,7 +10,8 @@ pub(crate) type Frame = (Kind, u8, u32, Vec<u8>);
 
 /// Splits the server's output into frames.
 pub(crate) fn frames(output: &mut Vec<u8>) -> Vec<Frame> {
-    let (mut sent, mut frames) = (Bytes::from(std::mem::take(output)), Vec::new());
+    let mut sent = Bytes::from(std::mem::take(output));
+    let mut frames = Vec::new();
     while !sent.is_empty() {
         let head = Head::read(sent.first_chunk::<HEAD_BYTES>().unwrap());
         sent.advance(HEAD_BYTES);

@@ -78,7 +78,8 @@ fn a_request_is_answered() {
     let mut client = client();
     client.open(1);
     client.frame(Kind::Data, flag::END_STREAM, 1, b"abc");
-    let (path, method) = (Bytes::from_static(b"/"), Bytes::from_static(b"POST"));
+    let path = Bytes::from_static(b"/");
+    let method = Bytes::from_static(b"POST");
     let head = Rc::new(Head { method, path, ..Head::default() });
     let data = Bytes::from_static(b"abc");
     assert_eq!(

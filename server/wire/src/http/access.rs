@@ -23,7 +23,9 @@ pub struct Access {
 impl Default for Access {
     fn default() -> Access {
         let any = vec![ANY.to_owned()];
-        let (hosts, origins, has_auth) = (any.clone(), any, AtomicBool::new(false));
+        let hosts = any.clone();
+        let origins = any;
+        let has_auth = AtomicBool::new(false);
         Access { has_gateway: true, has_profiles: false, hosts, origins, has_auth }
     }
 }
@@ -38,7 +40,8 @@ impl Access {
         let list = |name| flags.list(name).to_vec();
         let has_gateway = flags.is_on("enable-grpc-gateway");
         let has_profiles = flags.is_on("enable-pprof") || flags.text("log-level") == "debug";
-        let (hosts, origins) = (list("host-whitelist"), list("cors"));
+        let hosts = list("host-whitelist");
+        let origins = list("cors");
         Access { has_gateway, has_profiles, hosts, origins, has_auth: AtomicBool::new(false) }
     }
 
@@ -99,7 +102,8 @@ mod tests {
     #[test]
     fn only_listed_hosts_and_origins_are_allowed() {
         let list = |text: &str| vec![text.to_owned()];
-        let (hosts, origins) = (list("etcd.local"), list("https://ui:1"));
+        let hosts = list("etcd.local");
+        let origins = list("https://ui:1");
         let access = Access { hosts, origins, ..Access::default() };
         assert_eq!((access.refusal("etcd.local:2379"), access.refusal("etcd.local")), (None, None));
         assert!(access.refusal("127.0.0.1:2379").is_some_and(|text| text.contains("127.0.0.1")));

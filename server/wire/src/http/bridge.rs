@@ -137,7 +137,8 @@ impl Bridge {
         let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
         let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
         http.stream = Some(stream);
-        let (wants_body, response) = (head.method != "HEAD", Reader::of_responses());
+        let wants_body = head.method != "HEAD";
+        let response = Reader::of_responses();
         self.pages.insert(stream, Page { http, request, wants_body, response });
     }
 }

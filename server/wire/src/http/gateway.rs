@@ -135,7 +135,8 @@ pub(super) fn json(kind: &MessageDescriptor, message: Bytes) -> String {
 
 /// The JSON body of an error. etcd 3.5 uses an older format.
 pub(super) fn failure(status: &Status, compat: CompatVersion) -> String {
-    let (code, message) = (status.code as u8, Value::from(&*status.message));
+    let code = status.code as u8;
+    let message = Value::from(&*status.message);
     match compat {
         CompatVersion::V3_5 => {
             format!(r#"{{"error":{message},"message":{message},"code":{code}}}"#)
@@ -149,7 +150,8 @@ pub(super) fn stream_failure(status: &Status, compat: CompatVersion) -> String {
     if compat > CompatVersion::V3_5 {
         return format!(r#"{{"error":{}}}"#, failure(status, compat));
     }
-    let (code, message) = (status.code as u8, Value::from(&*status.message));
+    let code = status.code as u8;
+    let message = Value::from(&*status.message);
     let http = http_status(status.code);
     let reason = h1::reason(http);
     format!(

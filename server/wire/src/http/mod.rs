@@ -220,7 +220,8 @@ impl HttpConnection {
             }
         }
         if let Some(Exchange::Stream(gateway, method, Form::Socket(_))) = &self.exchange {
-            let (gateway, method) = (gateway.clone(), *method);
+            let gateway = gateway.clone();
+            let method = *method;
             self.read_socket(&gateway, method, bytes, inputs);
         }
     }
@@ -297,7 +298,8 @@ impl HttpConnection {
                 self.exchange = Some(Exchange::Call(gateway));
             }
             Method::Streaming(streaming) => {
-                let (id, kind) = (StreamId(self.id()), streaming.kind);
+                let id = StreamId(self.id());
+                let kind = streaming.kind;
                 let form = match key {
                     Some(key) => {
                         WebSocket::accept(key, head, self.output.end());

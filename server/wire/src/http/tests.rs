@@ -16,7 +16,9 @@ const UPGRADE: &str = "Upgrade: websocket\r\nSec-WebSocket-Key: a\r\n";
 
 fn connection() -> HttpConnection {
     let compat = CompatVersion::V3_6;
-    let (message_bytes, streams, pings_apart) = (1000, 1, Duration::ZERO);
+    let message_bytes = 1000;
+    let streams = 1;
+    let pings_apart = Duration::ZERO;
     let has_traces = false;
     let grpc = GrpcSettings {
         compat,
@@ -44,7 +46,8 @@ fn take_output(connection: &mut HttpConnection) -> String {
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let put = "POST /v3/kv/put HTTP/1.1\r\nContent-Length: 14\r\n\r\n{\"key\":\"YQ==\"}";
     let put = put.replace("14", &"{\"key\":\"YQ==\"}".len().to_string());
     let mut bytes = BytesMut::from(&*(put.clone() + &put));
@@ -62,7 +65,8 @@ fn pipelined_requests_are_answered_in_order() {
 
 #[test]
 fn a_stream_is_sent_as_json_lines_until_it_ends() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
     let head = format!("POST /v3/watch HTTP/1.1\r\nContent-Length: {}\r\n\r\n", body.len());
     http.receive(&mut BytesMut::from(&*(head + body)), Monotonic::ZERO, &mut inputs);
@@ -81,7 +85,8 @@ fn a_stream_is_sent_as_json_lines_until_it_ends() {
 
 #[test]
 fn invalid_requests_get_the_matching_http_status() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     for (line, status) in [
         ("GET /v3/kv/put", "501"),
         ("POST /v3/kv/nothing", "404"),
@@ -110,7 +115,8 @@ fn a_response_to_head_leaves_the_connection_usable() {
 
 #[test]
 fn a_client_that_holds_back_its_body_is_told_to_continue() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let head = "POST /v3/kv/put HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
     for (sent, received) in [(head, "HTTP/1.1 100 Continue\r\n\r\n"), ("{", ""), ("}", "")] {
         http.receive(&mut BytesMut::from(sent), Monotonic::ZERO, &mut inputs);
@@ -121,7 +127,8 @@ fn a_client_that_holds_back_its_body_is_told_to_continue() {
 
 #[test]
 fn a_call_is_cancelled_at_its_deadline() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let request = |path, timeout: &str| {
         format!("POST /v3/{path} HTTP/1.1\r\nGrpc-Timeout: {timeout}\r\n\r\n")
     };
@@ -165,7 +172,8 @@ fn the_bearer_websocket_subprotocol_is_echoed() {
 
 #[test]
 fn each_renewal_of_a_body_is_answered() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let request = "POST /v3/lease/keepalive HTTP/1.1\r\nContent-Length: 4\r\n\r\n{}{}";
     http.receive(&mut BytesMut::from(request), Monotonic::ZERO, &mut inputs);
     let item = StreamItem::KeepAlive(pb::LeaseKeepAliveResponse::default());
@@ -179,7 +187,8 @@ fn each_renewal_of_a_body_is_answered() {
 
 #[test]
 fn a_head_has_five_minutes_from_its_first_byte() {
-    let (mut http, mut bytes) = (connection(), BytesMut::new());
+    let mut http = connection();
+    let mut bytes = BytesMut::new();
     for (now_s, text, deadline_s) in [
         (1, "POST / HTTP/1.1\r\n", Some(301)),
         (2, "Content-Length: 1\r\n", Some(301)),
@@ -203,7 +212,8 @@ fn a_head_has_five_minutes_from_its_first_byte() {
 fn a_get_that_is_not_upgraded_starts_no_call() {
     let key = "Sec-WebSocket-Key: a\r\n";
     for (path, fields) in [("auth/disable", key), ("auth/disable", UPGRADE), ("watch", key)] {
-        let (mut http, mut inputs) = (connection(), Vec::new());
+        let mut http = connection();
+        let mut inputs = Vec::new();
         let request = format!("GET /v3/{path} HTTP/1.1\r\n{fields}\r\n");
         http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
         assert!(
@@ -234,7 +244,8 @@ fn read_slowly(http: &mut HttpConnection, inputs: &mut Vec<Input>) -> Vec<u8> {
 #[test]
 fn a_large_response_is_encoded_as_it_is_read() {
     for version in ["1.1", "1.0"] {
-        let (mut http, mut inputs) = (connection(), Vec::new());
+        let mut http = connection();
+        let mut inputs = Vec::new();
         let request = format!(
             "POST /v3/kv/deleterange HTTP/{version}\r\nConnection: keep-alive\r\n\
              Content-Length: 0\r\n\r\n"
@@ -255,7 +266,8 @@ fn a_large_response_is_encoded_as_it_is_read() {
 
 #[test]
 fn a_large_websocket_message_is_fragmented_and_keeps_its_place() {
-    let (mut http, mut inputs) = (connection(), Vec::new());
+    let mut http = connection();
+    let mut inputs = Vec::new();
     let request = format!("GET /v3/watch HTTP/1.1\r\n{UPGRADE}\r\n");
     http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
     assert!(take_output(&mut http).starts_with("HTTP/1.1 101"));

@@ -58,7 +58,8 @@ impl Transcoder {
         (prefix, suffix): (&str, &str),
     ) -> Transcoder {
         let open = vec![Object { kind, bytes_left: bytes, last_field: None }];
-        let (source, text) = (Box::new(source.fuse()), format!("{prefix}{{"));
+        let source = Box::new(source.fuse());
+        let text = format!("{prefix}{{");
         Transcoder { source, buffered: BytesMut::new(), open, text, suffix: suffix.to_owned() }
     }
 

@@ -376,7 +376,9 @@ impl PeerConnections {
         self.due.set(None);
         let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
         let number = idle.unwrap_or_else(|| self.next_number());
-        let (reader, head, body) = (Reader::of_responses(), None, BytesMut::new());
+        let reader = Reader::of_responses();
+        let head = None;
+        let body = BytesMut::new();
         let deadline = context.now.monotonic.after(timeout);
         let role = Role::Client { purpose, reader, head, body, deadline, answer_timeout };
         self.connections.insert(number, Connection { output, database, role, is_stalling: false });
@@ -390,7 +392,8 @@ impl PeerConnections {
         let is_unix = parsed.as_ref().is_some_and(Url::is_unix);
         match parsed.as_ref().and_then(Url::host_port) {
             Some((host, port)) => {
-                let (host, port) = (host.to_owned(), port.to_owned());
+                let host = host.to_owned();
+                let port = port.to_owned();
                 let action =
                     NodeAction::Connect { connection: number, host, port, is_secure, is_unix };
                 context.actions.push(action);

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn only_the_earliest_deadline_of_a_connection_counts() {
-        let (mut timers, at) = (Timers::default(), Monotonic::from_nanos);
+        let mut timers = Timers::default();
+        let at = Monotonic::from_nanos;
         for (connection, nanos) in [(1, 50), (1, 90), (2, 60), (1, 40), (3, 10)] {
             timers.set(connection, at(nanos));
         }

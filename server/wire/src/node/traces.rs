@@ -74,7 +74,8 @@ impl Traces {
     /// Records a finished call if it is sampled.
     pub fn add(&mut self, call: EndedCall) {
         let EndedCall { handled, traced, ended_at, client } = call;
-        let (mut trace, mut span) = ([0; 16], [0; 8]);
+        let mut trace = [0; 16];
+        let mut span = [0; 8];
         self.ids.fill_bytes(&mut trace);
         self.ids.fill_bytes(&mut span);
         let is_sampled = match traced.parent {
@@ -285,7 +286,8 @@ mod tests {
     const SECOND_NS: u64 = 1_000_000_000;
 
     fn call(parent: Option<Parent>, began: u64, ended: u64) -> EndedCall {
-        let (began_at, ended_at) = (Monotonic::from_nanos(began), Monotonic::from_nanos(ended));
+        let began_at = Monotonic::from_nanos(began);
+        let ended_at = Monotonic::from_nanos(ended);
         let client = Some(SocketAddr::from(([10, 0, 0, 7], 5_000)));
         EndedCall { handled: PUT, traced: Traced { parent, began_at }, ended_at, client }
     }

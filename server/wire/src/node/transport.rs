@@ -60,8 +60,9 @@ impl Wire {
         act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
     ) {
         let Context { member, now, queues } = node;
-        let (disk, inputs, actions) =
-            (&mut queues.disk, &mut queues.peer_inputs, &mut queues.actions);
+        let disk = &mut queues.disk;
+        let inputs = &mut queues.peer_inputs;
+        let actions = &mut queues.actions;
         let peer_header = &|to| member.peer_header(to);
         act(&mut self.peers, &mut PeerContext { peer_header, now: *now, disk, inputs, actions });
     }

@@ -29,7 +29,10 @@ fn raft(id: MemberId, status: &RaftStatus) -> String {
     let _ = write!(text, r#""applied":{},"progress":{{"#, view.applied);
     for (index, peer) in status.progress.iter().enumerate() {
         let comma = if index > 0 { "," } else { "" };
-        let (member, matched, next, state) = (peer.member.0, peer.matched, peer.next, peer.state);
+        let member = peer.member.0;
+        let matched = peer.matched;
+        let next = peer.next;
+        let state = peer.state;
         let _ = write!(
             text,
             r#"{comma}"{member:x}":{{"match":{matched},"next":{next},"state":"{state}"}}"#

@@ -248,7 +248,8 @@ mod tests {
             compact_revision: 0,
             hash_revision: 4,
         };
-        let (server, cluster) = ("3.6.14".to_owned(), "not_decided".to_owned());
+        let server = "3.6.14".to_owned();
+        let cluster = "not_decided".to_owned();
         for (call, reply) in [
             (
                 PeerCall::Members,
@@ -299,7 +300,8 @@ mod tests {
             ("GET", "/members/x", 404, "404 page not found"),
             ("GET", "/health", 404, "404 page not found"),
         ] {
-            let (method, target) = (method.to_owned(), target.to_owned());
+            let method = method.to_owned();
+            let target = target.to_owned();
             let start = Start::Request { method, target };
             let head = Head { start, is_http_1_0: false, fields: Vec::new() };
             assert_eq!(read_call(&head, &Bytes::new()), Err((status, text.to_owned())));

@@ -267,7 +267,8 @@ mod tests {
         ];
         let mut lengths = Vec::new();
         for kind in Stream::ALL {
-            let (mut writer, mut written) = (StreamWriter::new(kind), Vec::new());
+            let mut writer = StreamWriter::new(kind);
+            let mut written = Vec::new();
             for message in &messages {
                 writer.keep_alive(&mut written);
                 writer.write(message, &mut written);
@@ -275,7 +276,8 @@ mod tests {
             lengths.push(written.len());
             for size in [1, 7, written.len()] {
                 let mut reader = StreamReader::new(kind, MemberId(1), MemberId(2));
-                let (mut input, mut read) = (BytesMut::new(), Vec::new());
+                let mut input = BytesMut::new();
+                let mut read = Vec::new();
                 for part in written.chunks(size) {
                     input.extend_from_slice(part);
                     while let Some(message) = reader.next(&mut input).unwrap() {

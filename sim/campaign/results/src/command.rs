@@ -4,7 +4,8 @@ use detsim_record::RunRecord;
 
 /// The command that replays a run by scenario name and seed.
 pub fn replay(run: &RunRecord) -> String {
-    let (seed, world) = (run.seed.to_string(), run.world_arguments());
+    let seed = run.seed.to_string();
+    let world = run.world_arguments();
     let words = ["detsim", "replay", &run.scenario, "--seed", &seed];
     line(words.into_iter().chain(world.iter().map(String::as_str)))
 }

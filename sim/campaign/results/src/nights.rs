@@ -234,8 +234,10 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     let mut all: BTreeMap<&str, FailureHistory<'_>> = BTreeMap::new();
     for night in nights {
         for (name, failure) in &night.failures {
-            let (first, last, state, is_red) =
-                (night.number, night.number, FailureStatus::New, true);
+            let first = night.number;
+            let last = night.number;
+            let state = FailureStatus::New;
+            let is_red = true;
             let new = FailureHistory { name, state, is_red, first, last, runs: 0, failure };
             let history = all.entry(name).or_insert(new);
             history.runs += failure.runs;
@@ -288,7 +290,8 @@ impl FailureHistory<'_> {
     /// had nothing changed, that would happen one time in twenty (the rule of three).
     fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
         let has = |night: &Night| night.failures.contains_key(self.name);
-        let (first, last) = (nights.iter().position(has)?, nights.iter().rposition(has)?);
+        let first = nights.iter().position(has)?;
+        let last = nights.iter().rposition(has)?;
         let runs = |of: &[Night]| of.iter().map(|it| it.runs_of(&self.failure.test)).sum::<u64>();
         let failures = nights.iter().filter_map(|night| night.failures.get(self.name));
         let failed: u64 = failures.map(|failure| failure.runs).sum();

@@ -442,7 +442,8 @@ mod tests {
             let mut run = stale_read();
             (run.findings[0].checker, run.findings[0].rule) = ("process".into(), "panic".into());
             run.findings[0].members = vec![MemberIndex(1)];
-            let (at, reason) = (run.findings[0].at, reason.to_owned());
+            let at = run.findings[0].at;
+            let reason = reason.to_owned();
             run.history.exits.push(ProcessExit {
                 requested: false,
                 at,

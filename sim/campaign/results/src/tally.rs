@@ -58,7 +58,8 @@ impl<T> Counted<T> {
     fn of(item: T, runs: &[&RunSummary]) -> Option<Counted<T>> {
         // A seed alone does not replay a branch.
         let first = runs.iter().min_by_key(|run| (run.branch > 0, run.key()))?;
-        let (scenario, seed) = (first.scenario.clone(), first.seed);
+        let scenario = first.scenario.clone();
+        let seed = first.seed;
         Some(Counted { item, runs: runs.len() as u64, scenario, seed })
     }
 }
@@ -99,7 +100,8 @@ pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
 impl Tally {
     /// Adds runs up, in any order.
     pub fn of<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> Tally {
-        let (runs, mut tally) = (Vec::from_iter(runs), Tally::default());
+        let runs = Vec::from_iter(runs);
+        let mut tally = Tally::default();
         for run in &runs {
             match run.verdict {
                 Verdict::Passed => tally.passed += 1,

@@ -105,8 +105,10 @@ fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
         let runs: u32 = odds.iter().map(|odds| odds.runs).sum();
         (i128::from(failed), i128::from(runs))
     };
-    let ((early, before), (late, after)) = (count(before), count(after));
-    let (failed, runs) = (early + late, before + after);
+    let (early, before) = count(before);
+    let (late, after) = count(after);
+    let failed = early + late;
+    let runs = before + after;
     let difference = late * before - early * after;
     let spread = before * after * failed * (runs - failed);
     difference > 0 && difference * difference * runs >= CHI_SQUARED * spread

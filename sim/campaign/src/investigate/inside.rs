@@ -98,7 +98,8 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
         let names = world.members().to_vec();
         let simulation = world.simulation_mut().expect("the world is deterministic");
         for (index, name) in MemberIndex::enumerate(names) {
-            let (stem, files) = (file_stem(&name, index), simulation.files(index));
+            let stem = file_stem(&name, index);
+            let files = simulation.files(index);
             hosts.push(Host {
                 name,
                 stem,

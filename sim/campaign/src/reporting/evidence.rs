@@ -62,7 +62,8 @@ pub fn keep_run(
     record: &RunRecord,
     summary: &mut RunSummary,
 ) -> Result<String, Usage> {
-    let (name, location) = (folder.name(record), shown(folder.path()));
+    let name = folder.name(record);
+    let location = shown(folder.path());
     let kept = folder.keep(&name, record, summary);
     kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
     Ok(format!("{location}/{name}.html"))

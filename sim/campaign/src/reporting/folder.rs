@@ -294,7 +294,8 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        let name = entry.file_name();
+        let kind = entry.file_type()?;
         if left_out.iter().any(|it| name == *it) {
             continue;
         }
@@ -362,7 +363,8 @@ fn file_name(record: &RunRecord) -> String {
     let name = stem.as_deref().unwrap_or(&record.scenario);
     let parts: Vec<&str> =
         name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
-    let (name, seed) = (parts.join("/"), format!("-{}", record.seed));
+    let name = parts.join("/");
+    let seed = format!("-{}", record.seed);
     let is_output = path.extension().is_some_and(|it| it != "scenario") && name.ends_with(&seed);
     if is_output { name } else { name + &seed }
 }
@@ -384,7 +386,8 @@ mod tests {
     fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
         let location = scratch("numbers");
         let open = || Folder::of(numbered(&location).unwrap(), Origin::Numbered).unwrap();
-        let (one, other) = (open(), open());
+        let one = open();
+        let other = open();
         one.put("index.html", "one").unwrap();
         other.put("a/b-1.plan", "other").unwrap();
         assert_eq!(fs::read_to_string(location.join("1/index.html")).unwrap(), "one");

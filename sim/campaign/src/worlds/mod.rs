@@ -329,7 +329,8 @@ impl Choice {
             origin: None,
             path: None,
         };
-        let (world, servers) = (EXTERNAL.name.to_owned(), vec![server]);
+        let world = EXTERNAL.name.to_owned();
+        let servers = vec![server];
         let environment = Some(Environment { world, servers, ..Environment::default() });
         Ok(Choice { kind: &EXTERNAL, environment, external: Some(cluster), ..Choice::default() })
     }
@@ -423,7 +424,8 @@ impl Choice {
             [] => format!("the {world} world"),
             _ => format!("{} in the {world} world", servers.join(" and ")),
         };
-        let (meant, used) = (describe(&named.world, &meant), describe(self.kind.name, &used));
+        let meant = describe(&named.world, &meant);
+        let used = describe(self.kind.name, &used);
         (!is_met || named.world != self.kind.name)
             .then(|| format!("the file asks for {meant}, but the command line selected {used}"))
     }
@@ -495,7 +497,8 @@ impl Choice {
         if self.is_deterministic() {
             return self.own.values().try_for_each(|own| own.require_deterministic(what));
         }
-        let (world, others) = (self.kind.name, names(|kind| kind.has(Capability::VirtualTime)));
+        let world = self.kind.name;
+        let others = names(|kind| kind.has(Capability::VirtualTime));
         let why = format!("runs in the {world} world are not deterministic");
         Err(Usage(format!("{what}: {why}; try --world {others}")))
     }
@@ -569,7 +572,8 @@ impl Choice {
         let asking = Loaded::new("", Script::default());
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
         let world = world.map_err(|error| Usage(error.to_string()))?;
-        let (mut capabilities, defects) = (world.capabilities().clone(), world.known_defects());
+        let mut capabilities = world.capabilities().clone();
+        let defects = world.known_defects();
         // A seed must mean one scenario. Without `etcdutl`, those that need it are skipped.
         if self.kind.has_servers() {
             capabilities.grant(Capability::Backups);

@@ -56,7 +56,8 @@ impl DiskArgs {
         let sync = match (&self.disk, self.sync.clone().or(tail.map(|_| USUAL_SYNC))) {
             (Some(file), _) => Some(SyncTime::Percentiles(read_syncs(file)?.percentiles)),
             (None, Some(Value::Span(low, high))) => {
-                let (min_ns, max_ns) = (low.as_nanos() as u64, high.as_nanos() as u64);
+                let min_ns = low.as_nanos() as u64;
+                let max_ns = high.as_nanos() as u64;
                 Some(SyncTime::Between(OperationTime {
                     min_ns,
                     max_ns,

@@ -194,7 +194,8 @@ impl Tester<'_> {
     ) -> Result<Option<bool>, Usage> {
         let is_open = |it: &Build| it.passed < needed && it.runs - it.passed <= needed / 2;
         while build.failed(finding).is_empty() && is_open(build) && self.run_more(build) {}
-        let (failed, runs) = (build.failed(finding), counted(build.runs as usize, "runs"));
+        let failed = build.failed(finding);
+        let runs = counted(build.runs as usize, "runs");
         let (fails, text) = match (failed.first(), &build.obstacle) {
             (Some(seed), _) => {
                 (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
@@ -255,7 +256,8 @@ impl Tester<'_> {
                     let why = ends
                         .iter()
                         .flat_map(|it| Some(format!("\n{}: {}", it.name, it.obstacle.as_ref()?)));
-                    let (why, [first, last]) = (String::from_iter(why), &ends);
+                    let why = String::from_iter(why);
+                    let [first, last] = &ends;
                     let (first, last, runs) = (&first.name, &last.name, first.runs);
                     return Err(Usage(format!(
                         "neither {first} nor {last} shows the failure in {runs} runs{why}"
@@ -284,7 +286,8 @@ impl Tester<'_> {
             avoided.insert(build.name.clone(), std::mem::take(&mut build.avoided));
             fails
         };
-        let (old, new) = (fails(&mut ends[0])?, fails(&mut ends[1])?);
+        let old = fails(&mut ends[0])?;
+        let new = fails(&mut ends[1])?;
         let Some((_, new)) = old.zip(new).filter(|(old, new)| old != new) else {
             format.say(&format!(
                 "To bisect, one of {first} and {last} must fail, and the other must pass."
@@ -361,7 +364,8 @@ fn expand(argument: &str) -> Result<Vec<String>, Usage> {
 /// How many runs in a row must pass to rule out a failure that showed in `failed` of `runs`. The
 /// rate is only an estimate, so each run's odds follow Laplace's rule of succession.
 fn runs_needed(failed: u64, runs: u64) -> u64 {
-    let (mut risk, mut passed) = (1.0, 0);
+    let mut risk = 1.0;
+    let mut passed = 0;
     while risk > RISK {
         risk *= (runs - failed + passed + 1) as f64 / (runs + passed + 2) as f64;
         passed += 1;
@@ -375,7 +379,9 @@ fn search(
     count: usize,
     mut is_new: impl FnMut(usize) -> Result<Option<bool>, Usage>,
 ) -> Result<(usize, usize), Usage> {
-    let (mut old, mut new, mut untested) = (0, count - 1, Vec::from_iter(1..count - 1));
+    let mut old = 0;
+    let mut new = count - 1;
+    let mut untested = Vec::from_iter(1..count - 1);
     while !untested.is_empty() {
         let middle = untested.remove(untested.len() / 2);
         match is_new(middle)? {

@@ -28,7 +28,9 @@ pub(crate) fn find(
     budget: Duration,
 ) -> Result<Certainty, Usage> {
     let Some(first) = record.primary() else {
-        let (name, seed, verdict) = (&loaded.name, record.seed, record.verdict.name());
+        let name = &loaded.name;
+        let seed = record.seed;
+        let verdict = record.verdict.name();
         return Err(Usage(format!(
             "{name} with seed {seed} has no failure to analyze (verdict: {verdict})"
         )));

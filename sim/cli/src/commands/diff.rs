@@ -77,7 +77,9 @@ pub(crate) fn diff(command: &Diff) -> Result<u8, Usage> {
 /// The time, member and kind of a line of a trace, whose content is for those who debug a member.
 fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let mut parts = line.trim_start().splitn(3, ' ');
-    let (time, source, rest) = (parts.next()?, parts.next()?, parts.next()?);
+    let time = parts.next()?;
+    let source = parts.next()?;
+    let rest = parts.next()?;
     let time = time.get(..time.len().saturating_sub(3))?;
     let Some(member) = source.parse().ok().and_then(|it: usize| run.history.members.get(it)) else {
         return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
@@ -107,7 +109,8 @@ fn find(command: &Diff, named: &str, without: &[String]) -> Result<Run, Usage> {
     let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
     let Named { loaded, choice, .. } = found;
     choice.require_deterministic("diff")?;
-    let (mut script, mut name) = (loaded.script, format!("{} with seed {seed}", loaded.name));
+    let mut script = loaded.script;
+    let mut name = format!("{} with seed {seed}", loaded.name);
     for text in without {
         let (rest, gone) = leave_out(&script, text);
         if gone.is_empty() || text.trim().is_empty() {
@@ -124,7 +127,8 @@ fn find(command: &Diff, named: &str, without: &[String]) -> Result<Run, Usage> {
 
 /// Removes the statements that contain `text`; returns the new script and the removed lines.
 fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
-    let (mut rest, mut gone) = (script.clone(), Vec::new());
+    let mut rest = script.clone();
+    let mut gone = Vec::new();
     rest.lines.retain(|line| {
         let statement = line.statement.as_ref().map(ToString::to_string);
         let statement = statement.filter(|statement| statement.contains(text));

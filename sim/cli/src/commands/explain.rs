@@ -52,7 +52,8 @@ pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
 /// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
     let named = command.world.find_run(&command.run, command.seed)?;
-    let (Job { scenario, seed }, choice) = (named.job()?, &named.choice);
+    let Job { scenario, seed } = named.job()?;
+    let choice = &named.choice;
     if command.certainty.is_some() {
         choice.require_deterministic("--certainty")?;
     }

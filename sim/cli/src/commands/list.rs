@@ -220,7 +220,8 @@ fn list_parameters<'a>(
                     ValueType::Words(words) => format!(" ({})", words.join(", ")),
                     _ => String::new(),
                 };
-                let (name, default) = (parameter.name, parameter.default);
+                let name = parameter.name;
+                let default = parameter.default;
                 println!("{indent}{name}={default}: {}{kind}", parameter.meaning);
             }
         }

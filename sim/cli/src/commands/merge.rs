@@ -49,7 +49,8 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
     let into = recorder.folder.path();
     for from in &command.folders {
         let fail = |error| Usage(format!("cannot copy {}: {error}", shown(from)));
-        let (from, into) = (from.canonicalize().map_err(fail)?, into.canonicalize().map_err(fail)?);
+        let from = from.canonicalize().map_err(fail)?;
+        let into = into.canonicalize().map_err(fail)?;
         if into.starts_with(&from) {
             return Err(Usage(format!("--out: {} is within a shard's folder", shown(&into))));
         }

@@ -61,7 +61,9 @@ pub(crate) fn require_defects() -> Result<(), Usage> {
 pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
     require_defects()?;
     let scenarios = chosen(selected)?;
-    let (mut found, mut silent, mut hidden) = (0, 0, 0);
+    let mut found = 0;
+    let mut silent = 0;
+    let mut hidden = 0;
     let mut shares = MARKS.map(|mark| (mark, 0, 0));
     for scenario in &scenarios {
         let defect = defect_of(scenario)?;
@@ -96,7 +98,9 @@ pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
 pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
     require_defects()?;
     let scenarios = chosen(selected)?;
-    let (mut lines, mut seconds, mut strays) = (Vec::new(), Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut seconds = Vec::new();
+    let mut strays = 0;
     for scenario in &scenarios {
         let claim = claim_of(scenario)?;
         let Some(record) = search(scenario, &claim, budget).found else {
@@ -135,7 +139,9 @@ pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> R
 pub(crate) fn signatures(selected: &[String], budget: Duration, seeds: usize) -> Result<u8, Usage> {
     require_defects()?;
     let scenarios = chosen(selected)?;
-    let (mut all, mut split, mut short) = (BTreeSet::new(), 0, 0);
+    let mut all = BTreeSet::new();
+    let mut split = 0;
+    let mut short = 0;
     for scenario in &scenarios {
         defect_of(scenario)?;
         let began = Instant::now();

@@ -67,7 +67,9 @@ impl Search {
             self.is_found = true;
             let branch = trial.transition.as_ref().map(|name| format!(", branch at {name}"));
             let branch = branch.unwrap_or_default();
-            let (signature, seed, effort) = (&record.signature, trial.seed, self.effort());
+            let signature = &record.signature;
+            let seed = trial.seed;
+            let effort = self.effort();
             println!("{defect:28} found by {signature} with seed {seed}{branch}, {effort}");
         }
     }

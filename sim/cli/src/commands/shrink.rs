@@ -163,7 +163,8 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     print!("{text}");
     println!();
     if shrunk.is_unfinished && !interrupt::is_requested() {
-        let (budget, program) = (show_duration(command.budget), output::program());
+        let budget = show_duration(command.budget);
+        let program = output::program();
         println!(
             "The time budget of {budget} ran out. To continue, run `{program} shrink {}`.",
             shown(&kept)
@@ -188,7 +189,9 @@ fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRec
     let Some(record) = last.filter(|_| seeds.start() == seeds.end()) else {
         return Err(Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}")));
     };
-    let (verdict, seed, reason) = (record.verdict.name(), record.seed, &record.reason);
+    let verdict = record.verdict.name();
+    let seed = record.seed;
+    let reason = &record.reason;
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }

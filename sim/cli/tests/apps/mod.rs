@@ -186,7 +186,8 @@ fn every_violated_assertion_is_named() {
 /// A scenario in which `etcd`, with these arguments, serves the `etcdctl` of other applications.
 fn with_server(arguments: &str, rest: &str) -> String {
     let [etcd, etcdctl] = ["etcd", "etcdctl"].map(scripts::peers::tool);
-    let (etcd, address) = (etcd.display(), "${p.host}:${p.port}");
+    let etcd = etcd.display();
+    let address = "${p.host}:${p.port}";
     let arguments = arguments.replace("ADDRESS", address);
     let etcdctl = format!("{} --endpoints=http://{address}", etcdctl.display());
     format!(
@@ -327,7 +328,8 @@ fn a_served_cluster_records_a_stranger_until_it_is_interrupted() {
     let (_, address) = first.split_once("endpoints http://").expect(&first);
     assert!(lines.any(|line| line.ends_with("resume n1")));
 
-    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut response = String::new();
     let body = r#"{"key":"dGhlaXJz","value":"MQ=="}"#;
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nConnection: close";
     write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();

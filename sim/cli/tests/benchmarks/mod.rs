@@ -149,7 +149,8 @@ fn promtool_and_detsim_find_the_same_alerts() {
         let json = output.stdout;
         serde_json::from_slice::<serde_json::Value>(&json).unwrap()["subjects"][0]["runs"][0].take()
     };
-    let (own, installed) = (run("".as_ref()), run(&std::env::var_os("PATH").unwrap()));
+    let own = run("".as_ref());
+    let installed = run(&std::env::var_os("PATH").unwrap());
     let alerts = own["alerts"].to_string();
     let names = ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"];
     assert!(names.iter().all(|it| alerts.contains(it)), "{alerts}");
@@ -164,8 +165,8 @@ fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
     // A slow processor saturates after few requests.
     let scenario = "option cpu-per-1000-calls=700us / cluster n1 / processor n1 cores=1 / start all / \
                     expect all ready within=1m / workload kv rate=20/s..1600/s / warm-up 1s / run 4s";
-    let (workdir, command) =
-        (Workdir::new("knee"), format!("bench it --seeds 1..1 --server etcd={}", etcd.display()));
+    let workdir = Workdir::new("knee");
+    let command = format!("bench it --seeds 1..1 --server etcd={}", etcd.display());
     let knees = [scenario, &scenario.replace("cores=1", "cores=2")].map(|scenario| {
         let measured = Measured::of(&workdir, &command, scenario);
         measured
@@ -212,7 +213,8 @@ fn the_kubernetes_profile_runs_every_phase() {
     if !detcd.is_file() {
         return skip("no detcd is built. `cargo build --bin detcd` gets one.");
     }
-    let (workdir, server) = (Workdir::new("profile"), format!("detcd={}", detcd.display()));
+    let workdir = Workdir::new("profile");
+    let server = format!("detcd={}", detcd.display());
     let size = ["--keys=1100", "--members=1", "--rounds=1", "--csv=figures.csv"];
     let command = ["bench", "process", "--profile=kubernetes", "--server", &server];
     let output = workdir.run(&[&command[..], &size].concat());

@@ -31,7 +31,8 @@ fn team(name: &str, scenario: &str) -> Workdir {
 fn a_kept_scenario_that_tests_nothing_is_undecided_until_it_is_acknowledged() {
     for (scenario, why) in [(&*skipped(), "was skipped"), (CHECKS_NOTHING, "nothing was tested")] {
         for command in MANY {
-            let (workdir, line) = (team("untested", scenario), "untested in ci/it.scenario");
+            let workdir = team("untested", scenario);
+            let line = "untested in ci/it.scenario";
             workdir.check(&format!("{command} --allow-untested ./ci/it.scenario"), 0, &[]);
             workdir.check(
                 &format!("{command} --allow-untested ci/ti.scenario"),

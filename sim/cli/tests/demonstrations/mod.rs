@@ -69,7 +69,8 @@ fn the_readmes_bug_from_a_seed_ends_as_a_failure() {
 
 #[test]
 fn a_run_that_passes_with_lost_writes_first_says_why() {
-    let (workdir, why) = (Workdir::new("why-passed"), "so it does not fail the run");
+    let workdir = Workdir::new("why-passed");
+    let why = "so it does not fail the run";
     let replay = workdir.check(&format!("replay {COLLISION} --seed 1"), 0, &["--fail-on-findings"]);
     let run = workdir.check(&format!("run {COLLISION} --seed 1 --out it"), 0, &[]);
     for (output, why) in [

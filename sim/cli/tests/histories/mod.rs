@@ -41,7 +41,8 @@ fn porcupines_operations_get_porcupines_verdicts() {
 
 fn reports_get_the_verdicts_of_the_suite(minor: &str) {
     let workdir = Workdir::new(minor);
-    let (mut passed, mut rules) = (0, Vec::new());
+    let mut passed = 0;
+    let mut rules = Vec::new();
     for report in unpack(&workdir, &format!("robustness-{minor}")) {
         let Some(given) = violation(&workdir, &report, &report) else {
             passed += 1;
@@ -87,7 +88,8 @@ fn the_output_says_what_a_verdict_depends_on() {
         let output = workdir.run(&[&["check", "history.edn"], flags].concat());
         (output.status.code().unwrap(), text(&output.stdout))
     };
-    let (write, swap) = (":f :write, :value 1", ":f :cas, :value [0 1]");
+    let write = ":f :write, :value 1";
+    let swap = ":f :cas, :value [0 1]";
     for ((code, given), expected, words) in [
         (check(write, ":value nil", &[]), 1, "note         Knossos accepts this history"),
         (check(":f :add, :value [0 2]", ":value [0 2]", &[]), 6, "a counter"),

@@ -129,8 +129,10 @@ pub fn of_operation(history: &History, operation: &Operation) -> Vec<Lie> {
 
 /// All lies about the watch message at an index.
 pub fn of_message(history: &History, at: usize) -> Vec<Lie> {
-    let (watched, message) = (&history.watched[at], &history.watched[at].message);
-    let (op, watch) = (watched.op, &history.operations[watched.op.0 as usize]);
+    let watched = &history.watched[at];
+    let message = &history.watched[at].message;
+    let op = watched.op;
+    let watch = &history.operations[watched.op.0 as usize];
     let kind = match message {
         it if it.canceled => "WatchCanceled",
         it if it.created => "WatchCreated",

@@ -68,8 +68,8 @@ fn sample(run: &RunRecord) -> Vec<Lie> {
         some.rotate_left(turn);
         some
     };
-    let (mut operations, mut messages) =
-        (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut operations = BTreeMap::<_, Vec<_>>::new();
+    let mut messages = BTreeMap::<_, Vec<_>>::new();
     for it in history.operations.iter().filter(|it| it.invoked < it.completed) {
         let Some(reply) = it.reply() else { continue };
         operations

@@ -230,7 +230,8 @@ fn a_bad_backup_has_its_own_exit_code_and_a_page() {
     for (backup, flaw) in
         [("cut.db", "truncated"), ("@/database/foreign/db", "foreign"), (".", "foreign")]
     {
-        let (done, verdict) = (restore(&workdir, backup), format!("not usable: {flaw}: "));
+        let done = restore(&workdir, backup);
+        let verdict = format!("not usable: {flaw}: ");
         done.assert(8, &[&verdict]);
         assert!(done.page.contains(&verdict));
     }

@@ -9,10 +9,8 @@ fn for_each_file(group: &str, count: usize, check: impl Fn(&Workdir, &str, &str)
     );
     assert_eq!(files.len(), count);
     for file in files {
-        let (name, text) = (
-            file.file_name().into_string().unwrap(),
-            std::fs::read_to_string(file.path()).unwrap(),
-        );
+        let name = file.file_name().into_string().unwrap();
+        let text = std::fs::read_to_string(file.path()).unwrap();
         let workdir = Workdir::new(&format!("score-{name}"));
         write(&workdir, &name, &text);
         check(&workdir, &name, &text);

@@ -78,7 +78,8 @@ fn the_guard_knows_each_kind_of_flaw() {
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_demonstrated_failure_is_told_in_a_sentence_on_one_screen() {
-    let (workdir, scenarios) = (Workdir::new("wording"), failing());
+    let workdir = Workdir::new("wording");
+    let scenarios = failing();
     assert!(scenarios.len() >= 5, "there are {}", scenarios.len());
     for (name, script) in scenarios {
         std::fs::write(workdir.0.join(&name), script).unwrap();

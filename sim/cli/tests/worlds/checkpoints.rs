@@ -8,7 +8,8 @@ use detsim_campaign::worlds::{Choice, WorldOptions};
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn branches_have_the_same_events_and_memory_with_and_without_checkpoints() {
     let etcd = scripts::peers::etcd();
-    let (world, server) = (Some("sandbox".to_owned()), vec![format!("etcd={}", etcd.display())]);
+    let world = Some("sandbox".to_owned());
+    let server = vec![format!("etcd={}", etcd.display())];
     let options = WorldOptions { world, server, hash_memory: true, ..WorldOptions::default() };
     let Ok(plain) = Choice::new(&options) else { return super::skip("there is no sandbox") };
     let shared = plain.with_checkpoints();

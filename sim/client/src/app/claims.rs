@@ -30,7 +30,8 @@ pub enum Flaw {
 
 /// The claims of a line in order, and its other text.
 pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
-    let (mut claims, mut other) = (Vec::new(), String::new());
+    let mut claims = Vec::new();
+    let mut other = String::new();
     while let Some((before, name, content)) = find(line) {
         other += before.trim_end().strip_suffix('{').unwrap_or(before);
         let Some((members, length)) = json::object(content) else {
@@ -55,7 +56,8 @@ pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
 /// The text before the first claim's name, that name, and the text from its content on.
 fn find(line: &str) -> Option<(&str, &str, &str)> {
     line.match_indices('"').find_map(|(at, _)| {
-        let (before, (name, after)) = (&line[..at], line[at + 1..].split_once('"')?);
+        let before = &line[..at];
+        let (name, after) = line[at + 1..].split_once('"')?;
         let is_meant = [ASSERT, ACQUIRE, RELEASE, GUIDANCE].contains(&name)
             || name.starts_with("detsim_") && before.trim() == "{";
         is_meant.then_some((before, name, after.trim_start().strip_prefix(':')?.trim_start()))

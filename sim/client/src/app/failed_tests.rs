@@ -22,7 +22,8 @@ fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let first = *names.first()?;
     // A test's log follows its result, or with `-test.v` a line that names it. Errors look like any
     // other entry, and usually come last.
-    let (mut is_own, mut message) = (false, None::<String>);
+    let mut is_own = false;
+    let mut message = None::<String>;
     for line in lines {
         let words = Vec::from_iter(line.split_whitespace());
         match words[..] {

@@ -8,8 +8,11 @@ pub type Members<'a> = BTreeMap<&'a str, &'a str>;
 
 /// The members of the object with which a text begins, and its length. `None` if it has no end.
 pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
-    let (mut members, mut name, mut start) = (Members::new(), None, 1);
-    let (mut depth, mut is_quoted) = (0_usize, false);
+    let mut members = Members::new();
+    let mut name = None;
+    let mut start = 1;
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
     let mut bytes = text.bytes().enumerate().skip(1);
     while let Some((at, byte)) = bytes.next() {
         match byte {

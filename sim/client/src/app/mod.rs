@@ -24,7 +24,8 @@ pub const SDK_OUTPUT: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
 /// If there is no such program, or one of the files that it reads is missing.
 pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     use std::os::unix::fs::PermissionsExt;
-    let (name, here) = (&program.name, std::env::current_dir().unwrap_or_default());
+    let name = &program.name;
+    let here = std::env::current_dir().unwrap_or_default();
     let missing = |what: String| WorldError::Harness(format!("there is no {what}"));
     if let Some(file) = program.files.iter().find(|it| !Path::new(it).exists()) {
         return Err(missing(format!("file {file} in {}", here.display())));

@@ -96,9 +96,11 @@ impl Output {
 
     fn end_line(&mut self, stream: Stream, when: (Time, Time), is_whole: bool) -> Vec<AppEvent> {
         let bytes = std::mem::take(&mut self.partial[stream as usize]);
-        let (line, (earliest, now)) = (String::from_utf8_lossy(&bytes), when);
+        let line = String::from_utf8_lossy(&bytes);
+        let (earliest, now) = when;
         let line = line.trim_end();
-        let ((claims, other), mut events) = (claims::read(line), Vec::new());
+        let (claims, other) = claims::read(line);
+        let mut events = Vec::new();
         let is_text = stream != Stream::Sdk && (line.is_empty() || !other.trim().is_empty());
         if is_text && !line.is_empty() {
             self.log.write(now, (LogLevel::Info, cut(&other, LINE_CHARS_MAX)));

@@ -55,11 +55,13 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
         Request::Lock(it) => concurrency(ConcurrencyCall::Lock(contender(it.name, it.lease)?)),
         Request::Unlock(it) => concurrency(ConcurrencyCall::Unlock(owner_of(it.key)?)),
         Request::Campaign(it) => {
-            let (contender, value) = (contender(it.name, it.lease)?, Blob(it.value.into()));
+            let contender = contender(it.name, it.lease)?;
+            let value = Blob(it.value.into());
             concurrency(ConcurrencyCall::Campaign { contender, value })
         }
         Request::Proclaim(it) => {
-            let ((contender, create_revision), value) = (leader(it.leader)?, Blob(it.value.into()));
+            let (contender, create_revision) = leader(it.leader)?;
+            let value = Blob(it.value.into());
             concurrency(ConcurrencyCall::Proclaim { contender, create_revision, value })
         }
         Request::Resign(it) => {
@@ -108,7 +110,8 @@ pub(super) fn auth_call(request: AuthRequest) -> Option<AuthCall> {
             AuthCall::RoleGrant { role: it.name, right, key, range_end }
         }
         AuthRequest::RoleRevokePermission(it) => {
-            let (key, range_end) = (Blob(it.key.into()), Blob(it.range_end.into()));
+            let key = Blob(it.key.into());
+            let range_end = Blob(it.range_end.into());
             AuthCall::RoleRevoke { role: it.role, key, range_end }
         }
         AuthRequest::UserGet(it) => AuthCall::UserGet { user: it.name },
@@ -238,6 +241,7 @@ fn compare(compare: pb::Compare) -> Compare {
         (CompareTarget::Value, _) => Target::Value(Blob::default()),
         (CompareTarget::Lease, _) => Target::Lease(0),
     };
-    let (key, range_end) = (Blob(compare.key.into()), Blob(compare.range_end.into()));
+    let key = Blob(compare.key.into());
+    let range_end = Blob(compare.range_end.into());
     Compare { key, range_end, operator, target }
 }

@@ -172,7 +172,8 @@ fn command(mut request: pb::InternalRaftRequest) -> Command {
     }
     if let Some(set) = request.cluster_member_attr_set {
         let attributes = set.member_attributes.unwrap_or_default();
-        let (name, client_urls) = (attributes.name, attributes.client_urls);
+        let name = attributes.name;
+        let client_urls = attributes.client_urls;
         return Command::Attributes { member: set.member_id, name, client_urls };
     }
     if let Some(minor) = request.cluster_version_set.and_then(|it| Release::minor_of(&it.ver)) {

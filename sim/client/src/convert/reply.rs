@@ -67,7 +67,8 @@ pub fn reply(response: Response) -> Option<Reply> {
         }
         Response::Campaign(r) => {
             let leader = r.leader.unwrap_or_default();
-            let (key, create_revision) = (Blob(leader.key.into()), Some(leader.rev));
+            let key = Blob(leader.key.into());
+            let create_revision = Some(leader.rev);
             (r.header, Body::Acquired { key, create_revision })
         }
         Response::Leader(r) => (r.header, Body::Leader(Box::new(key_value(r.kv?)))),

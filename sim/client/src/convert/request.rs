@@ -71,7 +71,8 @@ pub fn shape(call: &Call) -> Shape {
             version: version.clone(),
         }),
         Call::Authenticate { user, password } => {
-            let (name, password) = (user.clone(), password.clone());
+            let name = user.clone();
+            let password = password.clone();
             Request::Authenticate(pb::AuthenticateRequest { name, password })
         }
         Call::Auth(requested) => Request::Auth(Box::new(auth_request(requested))),
@@ -99,7 +100,9 @@ fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
     let name = requested.name().0.to_bytes();
     let value = requested.value().map(|value| value.0.to_bytes()).unwrap_or_default();
     let leader = |it: &Contender, rev: i64| {
-        let (name, key, lease) = (it.name.0.to_bytes(), it.key().0.to_bytes(), it.lease);
+        let name = it.name.0.to_bytes();
+        let key = it.key().0.to_bytes();
+        let lease = it.lease;
         Some(v3electionpb::LeaderKey { name, key, rev, lease })
     };
     Shape::Unary(Box::new(match requested {
@@ -174,7 +177,8 @@ fn auth_request(requested: &AuthCall) -> AuthRequest {
                 Right::Write => Type::Write,
                 Right::ReadWrite => Type::Readwrite,
             } as i32;
-            let (key, range_end) = (key.0.to_bytes(), range_end.0.to_bytes());
+            let key = key.0.to_bytes();
+            let range_end = range_end.0.to_bytes();
             AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
                 name: role.clone(),
                 perm: Some(Permission { perm_type, key, range_end }),

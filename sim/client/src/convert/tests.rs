@@ -32,7 +32,8 @@ fn through_the_log(call: &Call) -> Decoded {
 }
 
 fn put(key: &str) -> Put {
-    let (key, value) = (Blob::text(key), Blob::text("v"));
+    let key = Blob::text(key);
+    let value = Blob::text("v");
     Put { key, value, lease: 5, prev_kv: true, ignore_value: false, ignore_lease: false }
 }
 

@@ -116,7 +116,8 @@ impl Framer for DrawnFramer {
     }
 
     fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize {
-        let (mut parts, mut padding) = (self.dialect.parts(data.0), 0);
+        let mut parts = self.dialect.parts(data.0);
+        let mut padding = 0;
         if data.1 && !data.0.is_empty() && self.dialect.one_in(4) {
             parts.push(&[]);
         }

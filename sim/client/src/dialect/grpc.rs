@@ -105,9 +105,10 @@ impl Habits {
         metadata.extend(compresses.then(|| ("grpc-encoding", "gzip".into())));
         let health = dialect.one_in(3).then(|| (channel.call(WATCH, Fields::new()), Bytes::new()));
         health.iter().for_each(|(stream, _)| channel.send(*stream, EMPTY, true));
-        let (sets_deadlines, pinged_after) = (dialect.one_in(2), dialect.one_in(2).then_some(0));
-        let (witness, (newest, asides)) =
-            (dialect.one_in(4).then(Capture::default), Default::default());
+        let sets_deadlines = dialect.one_in(2);
+        let pinged_after = dialect.one_in(2).then_some(0);
+        let witness = dialect.one_in(4).then(Capture::default);
+        let (newest, asides) = Default::default();
         let habits = Habits {
             dialect,
             metadata,

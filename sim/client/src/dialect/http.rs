@@ -120,7 +120,8 @@ impl Habits {
         }
         let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
         let mut habits = Habits { dialect, carrier, host, greeting };
-        let (purpose, fields) = (Purpose::Page, Fields::new());
+        let purpose = Purpose::Page;
+        let fields = Fields::new();
         habits.send(Request { purpose, method, path, fields, body, timeout: None }, out);
         habits
     }
@@ -139,7 +140,8 @@ impl Habits {
         if request.path == "/metrics" && self.dialect.one_in(2) {
             request.fields.push(("accept-encoding", "gzip".into()));
         }
-        let (host, length) = (self.host, format!("Content-Length: {}\r\n", request.body.len()));
+        let host = self.host;
+        let length = format!("Content-Length: {}\r\n", request.body.len());
         if let Carrier::Http2(caller, stream) = &mut self.carrier {
             let line = [(":method", request.method), (":scheme", "https"), (":authority", host)];
             let mut fields: Fields = line.map(|(name, it)| (name, it.into())).into();
@@ -231,7 +233,8 @@ pub fn unpacked(body: Bytes) -> Result<Bytes, String> {
 
 /// Writes a message in masked fragments (RFC 6455, section 5.4), sometimes after a ping.
 fn send_message(dialect: &mut Dialect, text: &str, out: &mut Vec<u8>) {
-    let (parts, pings) = (dialect.parts(text.as_bytes()), dialect.one_in(4));
+    let parts = dialect.parts(text.as_bytes());
+    let pings = dialect.one_in(4);
     let mut write = |opcode, is_final, payload: &[u8]| {
         let mask = (dialect.stream.below(1 << 32) as u32).to_be_bytes();
         let header = FrameHeader { is_final, opcode, mask: Some(mask), ..FrameHeader::default() };

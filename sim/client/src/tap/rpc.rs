@@ -93,7 +93,8 @@ impl Rpc {
         match request {
             RequestUnion::CreateRequest(create) => {
                 let stream = *self.stream.get_or_insert_with(|| recorder.new_stream());
-                let (id, require_leader) = (create.watch_id, self.requires_leader);
+                let id = create.watch_id;
+                let require_leader = self.requires_leader;
                 let watch = Watch { stream, require_leader, ..convert::watch_call(create) };
                 let open = recorder.invoke(Call::Watch(watch));
                 let last = Header::default();

@@ -167,8 +167,10 @@ fn the_gateway_is_read_with_its_errors_and_streams() {
     it.hear(post("watch", r#"{"create_request":{"key":"aw=="}}"#), stream);
     assert_eq!(it.1[0], format!("1 {}", words::call(&put("v"))));
     let ends = [1, 3, 5, 6].map(|at| &*it.1[at]);
-    let (gone, leaderless) = ("etcdserver: requested lease not found", "etcdserver: no leader");
-    let (gone, leaderless) = (format!("2 Fail({gone:?})"), format!("3 Fail({leaderless:?})"));
+    let gone = "etcdserver: requested lease not found";
+    let leaderless = "etcdserver: no leader";
+    let gone = format!("2 Fail({gone:?})");
+    let leaderless = format!("3 Fail({leaderless:?})");
     assert_eq!(ends, ["1 ok at 5", &gone, "3 message at 5", &leaderless]);
 }
 

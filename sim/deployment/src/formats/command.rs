@@ -157,7 +157,8 @@ impl Reader<'_> {
     }
 
     fn add(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
-        let (name, place) = (setting.name.clone(), &setting.place);
+        let name = setting.name.clone();
+        let place = &setting.place;
         if setting.source == Source::Variable && !is_for_etcd(&name) {
             let of_tools = ["API", "ENDPOINTS", "CACERT", "CERT", "KEY"];
             if name.strip_prefix("ETCDCTL_").is_some_and(|name| of_tools.contains(&name))
@@ -222,14 +223,16 @@ fn flags(
     words: &[String],
 ) -> Result<(Vec<Setting>, Vec<String>), Unreadable> {
     let mut unknown = Vec::new();
-    let (mut flags, mut words) = (Vec::new(), words.iter().peekable());
+    let mut flags = Vec::new();
+    let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
         let (dashed, value) = word.split_once('=').map_or((&**word, None), |it| (it.0, Some(it.1)));
         if let Some(what) = unknown_in(dashed) {
             unknown.push(what.to_owned());
             continue;
         }
-        let (name, place) = (dashed.trim_start_matches('-'), text.find(dashed, line));
+        let name = dashed.trim_start_matches('-');
+        let place = text.find(dashed, line);
         line = place.line;
         let is_name = name.starts_with(|it: char| it.is_ascii_lowercase())
             && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
@@ -243,7 +246,8 @@ fn flags(
             None => !next.starts_with('-'),
         };
         let value = value.or_else(|| words.next_if(takes_next).map(String::as_str));
-        let (name, value) = (name.to_owned(), value.unwrap_or("true").to_owned());
+        let name = name.to_owned();
+        let value = value.unwrap_or("true").to_owned();
         flags.push(Setting { place, source: Source::Flag, name, value });
     }
     Ok((flags, unknown))

@@ -18,7 +18,8 @@ fn published(port: &Value) -> Option<(String, String)> {
         .get("published")
         .map_or(plain(port), |outer| format!("{}:{}", plain(outer), port["target"]));
     let mut parts = text.trim_end_matches("/tcp").rsplit(':').map(str::to_owned);
-    let (inner, outer) = (parts.next()?, parts.next()?);
+    let inner = parts.next()?;
+    let outer = parts.next()?;
     (inner != outer).then_some((outer, inner))
 }
 
@@ -112,9 +113,11 @@ impl Reader<'_> {
         } else {
             Vec::new()
         };
-        let (project, mut members) = (project(text, keys, &known), Vec::new());
+        let project = project(text, keys, &known);
+        let mut members = Vec::new();
         for (name, service) in keys["services"].as_object().into_iter().flatten() {
-            let (mut service, mut unset) = (service.clone(), Vec::new());
+            let mut service = service.clone();
+            let mut unset = Vec::new();
             interpolate(&mut service, &known, &mut unset);
             if is_etcd(&service) {
                 let place = text.find(&format!(" {name}:"), text.find("services", 1).line);

@@ -30,7 +30,8 @@ pub fn image(container: &Value) -> (&str, &str) {
 pub fn is_etcd(container: &Value) -> bool {
     let words = ["entrypoint", "command"].iter().flat_map(|key| items(&container[key]));
     let first = words.map(plain).next().unwrap_or_default();
-    let (program, name) = (first.split_whitespace().next().unwrap_or_default(), image(container).0);
+    let program = first.split_whitespace().next().unwrap_or_default();
+    let name = image(container).0;
     let is_image = name.ends_with("etcd") || name.starts_with("etcd-a") && name.ends_with("64");
     let scripts = ["entrypoint", "command", "args"].iter().flat_map(|key| items(&container[key]));
     let mut commands = scripts.flat_map(|script| shell::commands(&plain(script)));

@@ -97,7 +97,8 @@ fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
 impl Reader<'_> {
     /// The members that some files start. There is at least one.
     fn launchers(&mut self, paths: &[PathBuf]) -> Result<Vec<Member>, Unreadable> {
-        let (mut members, mut objects) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut objects = Vec::new();
         // A file that an earlier one has named, such as a drop-in or `.env`, has been read with
         // that.
         let (first, rest): (Vec<_>, Vec<_>) =
@@ -185,9 +186,11 @@ impl Reader<'_> {
         if !keys.keys().any(|key| flags::is_flag(key)) {
             return text.at(0).refuse(UNKNOWN);
         }
-        let (place, value) = (text.at(0), "/etc/etcd/etcd.yaml".to_owned());
+        let place = text.at(0);
+        let value = "/etc/etcd/etcd.yaml".to_owned();
         let flag = Setting { place, source: Source::Flag, name: CONFIG_FILE.to_owned(), value };
-        let (given, file) = (vec![flag], Some((text.clone(), keys)));
+        let given = vec![flag];
+        let file = Some((text.clone(), keys));
         Ok(vec![Member { place: text.at(0), given, file, ..Member::default() }])
     }
 

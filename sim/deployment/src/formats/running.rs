@@ -58,7 +58,8 @@ impl Reader<'_> {
 
     /// `cmdline` and `environ`, in any order, with their zero bytes or with newlines.
     fn process(&mut self, text: &Text) -> Result<Member, Unreadable> {
-        let (mut words, mut variables) = (Vec::<String>::new(), Vec::new());
+        let mut words = Vec::<String>::new();
+        let mut variables = Vec::new();
         let all = text.text.trim_end_matches('\n');
         for word in all.split_terminator(if text.text.contains('\0') { '\0' } else { '\n' }) {
             let is_value = words.last().is_some_and(|last| {
@@ -180,7 +181,8 @@ fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     for name in ["heartbeat-interval", "election-timeout"] {
         add(name, nanos(name).map(|nanos| (nanos / 1_000_000).to_string()).unwrap_or_default());
     }
-    let (mode, retention) = ("auto-compaction-mode", "auto-compaction-retention");
+    let mode = "auto-compaction-mode";
+    let retention = "auto-compaction-retention";
     if let Some(number) = nanos(retention) {
         add(mode, value(mode));
         add(

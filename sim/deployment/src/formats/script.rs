@@ -102,8 +102,8 @@ impl Reader<'_> {
         variables: Vec<Setting>,
     ) -> Result<Vec<Member>, Unreadable> {
         let exported = variables.iter().map(|variable| variable.name.clone()).collect();
-        let (mut scope, known) =
-            (Scope { variables, exported, exports_all: false }, self.found.guesses.len());
+        let mut scope = Scope { variables, exported, exports_all: false };
+        let known = self.found.guesses.len();
         let mut starts = self.follow(text, line, script, &mut scope, 0)?;
         let has_branches = starts.iter().any(|start| start.is_conditional);
         if starts.iter().any(|start| !start.is_conditional) {
@@ -142,11 +142,11 @@ impl Reader<'_> {
             .next()
             .map(str::trim)
             .filter(|first| !first.is_empty() && script != text.text);
-        let (begins, mut starts) =
-            (first.map_or(line, |first| text.find(first, line).line), Vec::new());
+        let begins = first.map_or(line, |first| text.find(first, line).line);
+        let mut starts = Vec::new();
         for command in shell::commands(&script.replace("\r\n", "\n")) {
-            let (line, words) =
-                (begins + command.offset, shell::words(&command.text, &scope.variables));
+            let line = begins + command.offset;
+            let words = shell::words(&command.text, &scope.variables);
             match &words[..] {
                 _ if scope.assign(text, line, &command, &words) => {}
                 [verb, named, ..] if verb == "source" || verb == "." => {

@@ -87,7 +87,10 @@ fn split(text: &str) -> (&str, &str, &str) {
 }
 
 pub fn commands(script: &str) -> Vec<Command> {
-    let (mut all, mut rest, mut depth, mut is_guarded) = (Vec::new(), script, 0usize, false);
+    let mut all = Vec::new();
+    let mut rest = script;
+    let mut depth = 0usize;
+    let mut is_guarded = false;
     while !rest.is_empty() {
         let offset = script[..script.len() - rest.len()].matches('\n').count();
         let (mut text, operator, after) = split(rest);

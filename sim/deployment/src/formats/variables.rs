@@ -22,10 +22,12 @@ pub fn is_of_name(letter: char) -> bool {
 /// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
 /// shell, a value may have spaces and `#` without quotes, and `$` has no meaning.
 pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
-    let (mut variables, mut lines) = (Vec::new(), (1..).zip(text.text.lines()));
+    let mut variables = Vec::new();
+    let mut lines = (1..).zip(text.text.lines());
     while let Some((number, line)) = lines.next() {
         let Some((name, value)) = line.split_once('=') else { continue };
-        let (name, mut value) = (name.trim().to_owned(), value.trim().to_owned());
+        let name = name.trim().to_owned();
+        let mut value = value.trim().to_owned();
         // Comments fail this too. So does `export NAME`, which systemd ignores.
         if assignment(&format!("{name}=")).is_none() {
             continue;
@@ -64,7 +66,8 @@ pub fn expand(
     unset: &mut Vec<String>,
 ) -> String {
     let (open, close) = if syntax == Syntax::Kubernetes { ('(', ')') } else { ('{', '}') };
-    let (mut expanded, mut rest) = (String::new(), text);
+    let mut expanded = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         expanded += before;
         let bare = after.split_at(after.find(|it| !is_of_name(it)).unwrap_or(after.len()));

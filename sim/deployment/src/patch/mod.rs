@@ -23,7 +23,8 @@ impl Deployment {
     /// files are added to `by_hand`, and settings among them are changed all the same.
     #[must_use]
     pub fn patched(&self, edits: &[Edit]) -> Deployment {
-        let (mut made, mut by_hand) = (edits.to_vec(), self.by_hand.clone());
+        let mut made = edits.to_vec();
+        let mut by_hand = self.by_hand.clone();
         loop {
             let (texts, missed) = self.splice(&made);
             let read = Deployment::read_with(&self.request, texts);
@@ -51,7 +52,9 @@ impl Deployment {
 
     /// The texts with some edits, and the edits whose places were not found.
     fn splice(&self, edits: &[Edit]) -> (BTreeMap<String, String>, Vec<Edit>) {
-        let (mut splices, mut missed, mut done) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut splices = Vec::new();
+        let mut missed = Vec::new();
+        let mut done = BTreeSet::new();
         for edit in edits {
             let found = match edit {
                 Edit::Set { member, flag, value } => {
@@ -197,10 +200,8 @@ impl Edit {
                     .understood
                     .iter()
                     .find(|it| it.name() == *member && !it.is_derived)?;
-                let (place, is_set) = (
-                    member.setting(flag).map_or(member.name(), |it| it.place.to_string()),
-                    !value.is_empty(),
-                );
+                let place = member.setting(flag).map_or(member.name(), |it| it.place.to_string());
+                let is_set = !value.is_empty();
                 if is_set && member.launcher.kind == LauncherKind::Rancher {
                     format!("Start k3s or RKE2 with `--etcd-arg {flag}={value}`.")
                 } else if is_set {

@@ -35,8 +35,8 @@ impl<'a> Span<'a> {
         let name = escape(setting.name.rsplit('.').next()?);
         let value =
             format!(r#"("[^"]*"|'[^']*'|{}\b|[^\s"']*[^\s"',\]]|)"#, escape(&setting.value));
-        let (assigned, keyed) =
-            (format!("({name})={value}"), format!(r#"({name})["']?: *{value}"#));
+        let assigned = format!("({name})={value}");
+        let keyed = format!(r#"({name})["']?: *{value}"#);
         let forms = match setting.source {
             Source::Flag if setting.value == "true" => {
                 vec![format!("--?{assigned}"), format!("--?({name})()")]
@@ -113,10 +113,8 @@ impl<'a> Span<'a> {
 
     /// Writes another setting before it.
     pub fn add(&self, flag: &str, value: &str) -> Splice {
-        let (before, after) = (
-            &self.text[self.whole.start..self.name.start],
-            &self.text[self.value.end..self.whole.end],
-        );
+        let before = &self.text[self.whole.start..self.name.start];
+        let after = &self.text[self.value.end..self.whole.end];
         let item = match self.source {
             Source::Flag => format!("{before}{flag}={value}{}", before.trim_end_matches('-')),
             source => format!(
@@ -137,7 +135,8 @@ impl<'a> Span<'a> {
 
     pub fn remove(&self) -> Splice {
         let rest = self.text[self.whole.end..].split_inclusive('\n').next().unwrap_or_default();
-        let (first, last) = (self.whole.start - self.lead().len(), self.whole.end + rest.len());
+        let first = self.whole.start - self.lead().len();
+        let last = self.whole.end + rest.len();
         let has_line = LEADS.contains(&self.lead().trim());
         let removed = match rest.split(" #").next().unwrap_or_default().trim() {
             "" if has_line && self.continuation() == " \\" => {

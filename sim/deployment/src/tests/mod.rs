@@ -191,7 +191,8 @@ fn compose_services_and_configuration_files_are_read() {
 #[test]
 fn what_is_wrong_with_a_certificate_is_named() {
     let unit = text_of("hard-way/etcd.service").replace("10.240.0.12", "10.240.0.99");
-    let (own, other) = (text_of("hard-way/kubernetes.pem"), text_of("kubeadm/pki/etcd/ca.crt"));
+    let own = text_of("hard-way/kubernetes.pem");
+    let other = text_of("kubeadm/pki/etcd/ca.crt");
     assert_has(
         &of_files(1, &[("e.service", &unit), ("kubernetes.pem", &own), ("ca.pem", &other)]),
         &["has no alternative name for https://10.240.0.99:2380", "is signed by no authority"],
@@ -201,8 +202,8 @@ fn what_is_wrong_with_a_certificate_is_named() {
 #[test]
 fn no_private_key_is_read() {
     let key = format!("-----BEGIN {0} KEY-----\nnot base64\n-----END {0} KEY-----\n", "PRIVATE");
-    let (unit, both) =
-        (text_of("hard-way/etcd.service"), text_of("hard-way/kubernetes.pem") + &key);
+    let unit = text_of("hard-way/etcd.service");
+    let both = text_of("hard-way/kubernetes.pem") + &key;
     let files = [("e.service", &*unit), ("kubernetes.pem", &both), ("kubernetes-key.pem", &key)];
     assert_has(&of_files(1, &files), &["by=Kubernetes cn=kubernetes"]);
     assert_has(&of_files(1, &files[2..]), &["kubernetes-key.pem:1: a private key begins here"]);
@@ -271,8 +272,10 @@ fn the_usual_files_have_no_problems_and_keep_their_data() {
 
 #[test]
 fn what_a_container_or_a_unit_does_to_a_member_is_named() {
-    let (compose, pod) = ("compose/compose.yaml", "kubeadm/manifests/etcd.yaml");
-    let (unit, lost) = ("hard-way/etcd.service", "at_restart: true, at_power_loss: true");
+    let compose = "compose/compose.yaml";
+    let pod = "kubeadm/manifests/etcd.yaml";
+    let unit = "hard-way/etcd.service";
+    let lost = "at_restart: true, at_power_loss: true";
     for (name, old, new, expected) in [
         (compose, "[b:/data]", "[a:/data]", "etcd-a has the same data directory. fatal=true"),
         (

@@ -35,7 +35,9 @@ impl Record {
 pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportError> {
     let lines = |text: &str| text.bytes().filter(|byte| *byte == b'\n').count();
     let mut values = Deserializer::from_str(text).into_iter::<Value>();
-    let (mut records, mut line, mut counted) = (Vec::new(), 1, 0);
+    let mut records = Vec::new();
+    let mut line = 1;
+    let mut counted = 0;
     loop {
         let start = text.len() - text[values.byte_offset()..].trim_start().len();
         line += lines(&text[counted..start]);
@@ -48,7 +50,8 @@ pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportErro
             }
             Some(Ok(value)) => records.push(Record { line, nth: None, value }),
             Some(Err(error)) => {
-                let (line, what) = (Some(error.line()), error.to_string());
+                let line = Some(error.line());
+                let what = error.to_string();
                 return Err(ImportError { path: path.to_owned(), line, what });
             }
         }

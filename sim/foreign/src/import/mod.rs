@@ -257,7 +257,8 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     };
     // A world without internals records empty ones.
     let internals = internals.filter(|internals| !internals.committed.is_empty()).map(Box::new);
-    let (history, checkers) = (Box::new(history), Checker::ALL);
+    let history = Box::new(history);
+    let checkers = Checker::ALL;
     let evidence = Evidence::Recorded { history, internals, checkers, locations: Vec::new() };
     Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]))
 }

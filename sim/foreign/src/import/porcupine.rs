@@ -44,7 +44,8 @@ impl<'a> Envelope<'a> {
         let known = ["ClientId", "Client", "Input", "Call", "Output", "Return", "Metadata"];
         other_fields(record, &known).for_each(|name| unsupported.field(name, location));
         let required = |name| field(record, name).ok_or_else(|| format!("missing field `{name}`"));
-        let (input, called) = (required("Input")?, required("Call")?);
+        let input = required("Input")?;
+        let called = required("Call")?;
         let called = called
             .as_i64()
             .ok_or_else(|| format!("expected a time as `Call`, found `{called}`"))?;
@@ -175,7 +176,8 @@ impl<'a> Request<'a> {
         let others = other_fields(request.envelope.input, known);
         let others = others.chain(other_fields(answer, &["Value", "Ok"]));
         others.for_each(|name| unsupported.field(name, location));
-        let (written, result) = (request.value("Value"), request.result());
+        let written = request.value("Value");
+        let result = request.result();
         let is_acknowledgement = |result: &Value| {
             is_default(result) || result == true || text(result).eq_ignore_ascii_case("ok")
         };

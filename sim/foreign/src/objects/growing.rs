@@ -194,7 +194,8 @@ impl Judge<'_> {
         }
         let unread = self.unread(found);
         for (version, span) in versions[1..].iter().zip(lengths.windows(2)) {
-            let (read, writer) = (longest.expect("elements were read"), version.writers[0]);
+            let read = longest.expect("elements were read");
+            let writer = version.writers[0];
             flaws.extend(self.reordered(read, writer, &found[span[0]..span[1]]));
             if unread.contains(&writer) && writer != read.operation {
                 flaws.push(self.intermediate(read, writer));

@@ -91,7 +91,8 @@ impl Order {
         let mut cause: Vec<Option<u32>> = vec![None; self.nodes.len()];
         let mut ready: VecDeque<u32> =
             (0..).zip(&waits).filter(|it| *it.1 == 0).map(|it| it.0).collect();
-        let (mut count, mut late) = (0, None);
+        let mut count = 0;
+        let mut late = None;
         while let Some(node) = ready.pop_front() {
             count += 1;
             let at = earliest[node as usize];
@@ -176,7 +177,8 @@ impl Order {
             (Vec::new(), Vec::new());
         let mut object = None;
         for pair in path.windows(2) {
-            let (from, to) = (self.nodes[pair[0] as usize], self.nodes[pair[1] as usize]);
+            let from = self.nodes[pair[0] as usize];
+            let to = self.nodes[pair[1] as usize];
             match (from, to) {
                 (Vertex::Operation(from), Vertex::Made(of) | Vertex::Found(of))
                     if object != Some(of) =>
@@ -223,7 +225,8 @@ impl Order {
                 rules[0]
             }
             Closed::ByTime => {
-                let (first, last) = (indices.first().map(name), indices.last().map(name));
+                let first = indices.first().map(name);
+                let last = indices.last().map(name);
                 text += &format!(
                     ", but {} had returned before {} was invoked",
                     last.unwrap_or_default(),

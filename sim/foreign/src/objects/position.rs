@@ -59,7 +59,8 @@ impl<'a> Position<'a> {
     /// The initial state.
     pub fn new(machine: &'a mut Machine, supply: Supply) -> Position<'a> {
         let count = machine.values.count();
-        let (mut expected, mut given) = (vec![0; count], vec![0; count]);
+        let mut expected = vec![0; count];
+        let mut given = vec![0; count];
         let mut give = |steps: &[Step<Value>], times: u32| {
             for step in steps {
                 if let CellEffect::Set(value) = step.does {
@@ -163,7 +164,8 @@ impl<'a> Position<'a> {
         let mut missed = None;
         for index in 0..self.steps(what).len() {
             let step = self.steps(what)[index];
-            let (held, after) = (self.cells[step.cell], self.after(&step));
+            let held = self.cells[step.cell];
+            let after = self.after(&step);
             if held != after {
                 self.set(step.cell, after);
                 missed = missed.or_else(|| self.missed(held, after));

@@ -192,7 +192,9 @@ impl<'a> Search<'a> {
     /// Backtracks to the last choice and takes its next continuation.
     fn next(&mut self) -> Option<Next> {
         let choice = self.choices.last_mut()?;
-        let (placed, first, detour) = (choice.placed, choice.first, choice.detour.take());
+        let placed = choice.placed;
+        let first = choice.first;
+        let detour = choice.detour.take();
         while self.at.path.len() > placed {
             self.at.undo();
         }

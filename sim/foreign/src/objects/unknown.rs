@@ -25,7 +25,8 @@ impl Unknown {
     pub fn of(machine: &Machine) -> Unknown {
         let Machine { required, optional, values, .. } = machine;
         let count = values.count();
-        let (mut givers, mut is_passed) = (vec![Vec::new(); count], vec![false; count]);
+        let mut givers = vec![Vec::new(); count];
+        let mut is_passed = vec![false; count];
         let is_plain = |steps: &Vec<Step<Value>>| {
             steps.len() == 1 && !matches!(steps[0].does, CellEffect::Append(_) | CellEffect::Next)
         };
@@ -42,7 +43,8 @@ impl Unknown {
                 }
             }
         }
-        let (mut is_made, mut has_unequal) = (vec![false; count], false);
+        let mut is_made = vec![false; count];
+        let mut has_unequal = false;
         for step in required.iter().flat_map(|item| &item.steps) {
             has_unequal |= matches!(step.meets, Precondition::Not(_));
             if let (Precondition::Is(version), CellEffect::Next) = (step.meets, step.does) {

@@ -72,7 +72,8 @@ impl Kernel {
         let is_thread = flags & CLONE_THREAD != 0;
         let process =
             if is_thread { self.processes.current_index() } else { self.copy_process(flags)? };
-        let (parent, child) = (self.scheduler.current().id, self.scheduler.next_id());
+        let parent = self.scheduler.current().id;
+        let child = self.scheduler.next_id();
         self.tell_of_sidecar(&Call::Cloned { parent, child });
         let number = self.scheduler.call().number;
         let parent = self.scheduler.current();

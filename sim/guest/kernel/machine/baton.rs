@@ -43,7 +43,9 @@ pub(super) fn pass(to: u64) {
 
 /// Waits for the baton. Exits if its holder has died, so that the world does not wait for ever.
 pub(super) fn wait() {
-    let (own, set, timeout) = (host::process_id(), [WAKE_UP], [2_u64, 0]);
+    let own = host::process_id();
+    let set = [WAKE_UP];
+    let timeout = [2_u64, 0];
     while header().baton.load(Acquire) != own {
         let arguments = [set.as_ptr() as u64, 0, timeout.as_ptr() as u64, 8];
         // SAFETY: it only reads the set and the timeout.
@@ -58,7 +60,8 @@ pub(super) fn wait() {
 /// A process that has died has no memory to read, even before it is reaped.
 fn has_died(process: u64) -> bool {
     let mut byte = 0_u8;
-    let (to, from) = ([&raw mut byte as u64, 1], [crate::layout::KERNEL.start, 1]);
+    let to = [&raw mut byte as u64, 1];
+    let from = [crate::layout::KERNEL.start, 1];
     let arguments = [process, to.as_ptr() as u64, 1, from.as_ptr() as u64, 1];
     // SAFETY: it writes only the byte.
     unsafe { host::call(sys::PROCESS_VM_READV, arguments) == Err(ESRCH) }

@@ -36,7 +36,8 @@ pub fn process_id() -> u64 {
 
 /// Allows as many open files as possible: each library and each mapped file takes one.
 pub fn raise_file_limit() {
-    let (files, mut limit) = (7, [0_u64; 2]);
+    let files = 7;
+    let mut limit = [0_u64; 2];
     // SAFETY: the first call writes the limit, and the second reads one.
     let _ = unsafe {
         call(sys::GETRLIMIT, [files, limit.as_mut_ptr() as u64])

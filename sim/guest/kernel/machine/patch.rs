@@ -185,7 +185,8 @@ impl Patches {
             [0x0f, 0x86, a, b, c, d, ..] => (i32::from_le_bytes([a, b, c, d]), 6),
             _ => return false,
         };
-        let (stub, end) = (self.next, at + comparison as u64 + length);
+        let stub = self.next;
+        let end = at + comparison as u64 + length;
         self.emit(&code[..comparison]);
         self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
         emit(self, end);

@@ -55,7 +55,8 @@ pub fn create_heap() {
 /// Moves the heap into memory that forks share. Returns whether the machine allows that.
 pub fn share_heap() -> bool {
     const MAYMOVE_AND_FIXED: u64 = 3;
-    let (copy, used) = (HEAP.end - SHARED_BYTES, header().used.load(Relaxed) - HEAP.start);
+    let copy = HEAP.end - SHARED_BYTES;
+    let used = header().used.load(Relaxed) - HEAP.start;
     if used > SHARED_BYTES || !map(copy, SHARED_BYTES, MAP_SHARED) {
         return false;
     }
@@ -88,8 +89,8 @@ unsafe impl GlobalAlloc for Heap {
             return block as *mut u8;
         }
         let block = header().used.load(Relaxed).next_multiple_of(size.min(PAGE));
-        let (mapped, end) =
-            (header().mapped.load(Relaxed), (block + size).next_multiple_of(STEP_BYTES));
+        let mapped = header().mapped.load(Relaxed);
+        let end = (block + size).next_multiple_of(STEP_BYTES);
         if end > mapped {
             if header().baton.load(Relaxed) != 0 || !map(mapped, end - mapped, MAP_PRIVATE) {
                 return core::ptr::null_mut();

@@ -65,13 +65,15 @@ impl ActiveFault {
 
     /// A fault that must end before the cluster is required to recover.
     pub const fn lasting(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        let (lifetime, impairs) = (Lifetime::UntilReplaced, Impairs::Recovery);
+        let lifetime = Lifetime::UntilReplaced;
+        let impairs = Impairs::Recovery;
         ActiveFault { kind, effects, lifetime, impairs, detail: Detail::None }
     }
 
     /// A fault that `heal` does not end, and that the cluster must tolerate.
     pub const fn permanent(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        let (lifetime, impairs) = (Lifetime::UntilEnded, Impairs::Nothing);
+        let lifetime = Lifetime::UntilEnded;
+        let impairs = Impairs::Nothing;
         ActiveFault { kind, effects, lifetime, impairs, detail: Detail::None }
     }
 
@@ -335,7 +337,8 @@ impl Lasting {
     }
 
     fn fault_on(&self, targets: &[FaultTarget]) -> Fault {
-        let (mut members, mut links) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut links = Vec::new();
         for target in targets {
             match target {
                 FaultTarget::Member(member) => members.push(*member),

@@ -80,7 +80,8 @@ impl Control<'_> {
         let Some(found) = self.data_directory(member, launch) else {
             return !self.cluster[member].disk.directories.is_empty();
         };
-        let (key, own) = ((found.inode, found.cluster), self.cluster[member].membership.generation);
+        let key = (found.inode, found.cluster);
+        let own = self.cluster[member].membership.generation;
         let mut is_wiped = false;
         match (self.cluster[member].disk.directories.get(&key).copied(), &found.restored) {
             (Some(generation), _) if generation != own => self.return_to(member, generation),

@@ -120,7 +120,8 @@ impl Control<'_> {
 
     /// Moves a member to the restored cluster with this origin and these first members.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
-        let (Origin { saved, bumped, .. }, founders) = (origin.clone(), names.len().max(1) as u64);
+        let Origin { saved, bumped, .. } = origin.clone();
+        let founders = names.len().max(1) as u64;
         let is_new_there =
             |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
         let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
@@ -128,8 +129,8 @@ impl Control<'_> {
         let at = known.unwrap_or_else(|| {
             let peer_urls = origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect();
             self.cluster.generations.origins.push(origin);
-            let (entered, content) =
-                (Vec::new(), self.cluster.generations.contents.get(&saved).cloned());
+            let entered = Vec::new();
+            let content = self.cluster.generations.contents.get(&saved).cloned();
             self.history.restored.push(Restored {
                 saved,
                 bumped,
@@ -150,7 +151,8 @@ impl Control<'_> {
         let member = &mut self.cluster[index];
         (member.disk.data, member.restart) = (Data::Intact, Restart::ByScript);
         (member.disk.is_volatile, member.disk.is_initialized) = (false, true);
-        let (role, join) = (Role::Voter, Join::Joined);
+        let role = Role::Voter;
+        let join = Join::Joined;
         member.membership = Membership { role, join, is_leaving: false, ..member.membership };
         // Its next start uses the flags of a first start.
         member.launch = None;

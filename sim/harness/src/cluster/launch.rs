@@ -144,7 +144,8 @@ pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
         return expanded;
     }
     for (index, member) in members.indexed() {
-        let (peer, client) = (world.peer_url(index), world.client_url(index));
+        let peer = world.peer_url(index);
+        let client = world.client_url(index);
         let address = client.rsplit('/').next().and_then(|it| it.rsplit_once(':'));
         let (host, port) = address.unwrap_or_default();
         for name in member.names() {

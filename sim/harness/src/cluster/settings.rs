@@ -9,7 +9,8 @@ use crate::world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
 pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, launch: &Launch) {
-    let (started, flags) = (world.now(), launch.settings().to_vec());
+    let started = world.now();
+    let flags = launch.settings().to_vec();
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();

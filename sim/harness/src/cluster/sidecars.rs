@@ -44,7 +44,8 @@ impl Control<'_> {
     }
 
     fn schedule_retry(&mut self, app: MemberIndex) {
-        let (sidecar, now) = (&self.cluster[app], self.world.now());
+        let sidecar = &self.cluster[app];
+        let now = self.world.now();
         if sidecar.restart == Restart::ByHeal && !self.cluster[self.cluster.host_of(app)].is_off {
             self.cluster.returning.extend(sidecar.retry_delay().map(|it| (now.after(it), app)));
         }

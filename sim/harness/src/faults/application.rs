@@ -126,8 +126,8 @@ impl Caller {
     pub(crate) fn of(history: &History, host: MemberIndex) -> Option<Caller> {
         let app = history.app_on(host)?;
         let mut calls = history.calls_of(app);
-        let (latest, mut open) =
-            (calls.clone().next_back()?, calls.clone().filter(|it| it.outcome.is_none()));
+        let latest = calls.clone().next_back()?;
+        let mut open = calls.clone().filter(|it| it.outcome.is_none());
         Some(Caller {
             host,
             members: [latest].into_iter().chain(open.clone()).map(|it| it.member).collect(),
@@ -256,7 +256,8 @@ fn stale_member(it: &mut Strike<'_>) -> Parts {
     // A former leader is a term behind, and a follower only some revisions.
     let any = *it.stream.pick(&it.view.others(&caller.members[..1]));
     let stale = *it.stream.pick(&[any, it.view.leader.unwrap_or(any)]);
-    let (others, turn) = (it.view.others(&[stale]), it.lasts * 2 / 5);
+    let others = it.view.others(&[stale]);
+    let turn = it.lasts * 2 / 5;
     let away = |members: &[MemberIndex]| it.view.sides(&[caller.host], members, Direction::Both);
     [
         cut(&links(it, stale), NOW, it.lasts),

@@ -44,7 +44,8 @@ fn reissue(
     by: Option<&str>,
     lifetime: Duration,
 ) -> Result<bool, WorldError> {
-    let (host, known) = (End::Member(member), &control.cluster.certificates);
+    let host = End::Member(member);
+    let known = &control.cluster.certificates;
     let mut renewed = Vec::new();
     for ((end, path), (certificate, key_path)) in &known.issued {
         if *end == host && file.is_none_or(|it| it == path) {
@@ -52,7 +53,8 @@ fn reissue(
             certificate.valid = validity(control.world.now(), lifetime);
             let other = by.map(|name| Box::new(known.authorities[name].clone()));
             certificate.issuer = other.or(certificate.issuer);
-            let (path, key_path) = (path.clone(), key_path.clone());
+            let path = path.clone();
+            let key_path = key_path.clone();
             renewed.push(Installed::Certificate { path, key_path, certificate });
         }
     }
@@ -62,7 +64,8 @@ fn reissue(
 }
 
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
-    let (host, now_ms) = (End::Member(member), control.wall_clock_ms(End::Clients));
+    let host = End::Member(member);
+    let now_ms = control.wall_clock_ms(End::Clients);
     let issued = control.cluster.certificates.issued.iter();
     let expired = issued.filter(|((end, _), (it, _))| *end == host && !is_current(it, now_ms));
     for path in expired.map(|((_, path), _)| path.clone()).collect::<Vec<String>>() {

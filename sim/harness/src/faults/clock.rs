@@ -103,7 +103,8 @@ fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
 fn record_jump(control: &mut Control<'_>, member: MemberIndex, by_ms: i64) {
     let jump = |by_ms| ActiveFault::permanent(FaultKind::Clock, &[]).with(Detail::Jump(by_ms));
     let size = |it: ActiveFault| if let Detail::Jump(ms) = it.detail { Some(ms) } else { None };
-    let (faults, target) = (&mut control.cluster.faults, FaultTarget::Member(member));
+    let faults = &mut control.cluster.faults;
+    let target = FaultTarget::Member(member);
     let earlier: Vec<i64> = faults.of(target).filter_map(size).collect();
     if !earlier.is_empty() && earlier.iter().sum::<i64>() == -by_ms {
         faults.end(target, |it| size(it).is_some());

@@ -102,7 +102,9 @@ pub fn damage_files(
     let before = control.world.effect_counts(target);
     control.world.inject(Fault::Disk(index, fault.clone()))?;
     let has_hit = control.world.effect_counts(target).since(&before, FaultEffect::Damage) > 0;
-    let (disk, now, mut active) = (&mut member.disk, control.world.now(), DAMAGED);
+    let disk = &mut member.disk;
+    let now = control.world.now();
+    let mut active = DAMAGED;
     match fault {
         Remember => (disk.has_checkpoint, active) = (true, ActiveFault::OPERATION),
         DiskFault::FileDamage(harm) if harm.is_silent() => {
@@ -125,7 +127,9 @@ pub fn damage_files(
 pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> {
     let names = vec![("copied disk".to_owned(), vec![copy.clone()])];
     let inject = |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
-        let (to, from, was) = (hosts[0], hosts[1], control.cluster[hosts[1]].clone());
+        let to = hosts[0];
+        let from = hosts[1];
+        let was = control.cluster[hosts[1]].clone();
         if from == to {
             let what = format!("a disk cannot be a copy of itself: {}", was.name);
             return Err(WorldError::Harness(what));

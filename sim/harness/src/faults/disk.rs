@@ -196,7 +196,8 @@ fn inject(
 fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldError> {
     let pending = control.pending_disk_errors(index);
     control.world.inject(Fault::Disk(index, DiskFault::Recover))?;
-    let (member, faults) = (&mut control.cluster.members[index], &mut control.cluster.faults);
+    let member = &mut control.cluster.members[index];
+    let faults = &mut control.cluster.faults;
     let has = |fault| faults.has_any(index, |it| it.with(Detail::None) == fault);
     member.disk.is_volatile &= !(has(LIES) || has(FAILS) && member.is_up());
     member.disk.forget_errors(&pending);

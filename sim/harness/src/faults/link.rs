@@ -83,7 +83,8 @@ pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
     let injection = Injection::on_links(sides, move |control, (from, to)| {
         let usual = control.cluster.usual_links.get(&(from, to)).filter(|_| is_fault);
         let usual = usual.cloned().unwrap_or_else(|| control.world.link_quality());
-        let (new, link) = (quality(usual.clone(), settings), FaultTarget::Link(from, to));
+        let new = quality(usual.clone(), settings);
+        let link = FaultTarget::Link(from, to);
         let quality = new.clone();
         control.world.inject(Fault::Network(NetworkFault::Quality { from, to, quality }))?;
         if !is_fault {

@@ -89,7 +89,8 @@ fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Dura
     if view.is_config_uncertain {
         return vec![(NOW, sent(Request::MemberList { serializable: false }))];
     }
-    let (change, late) = (stream.pick(settings.words("change")).clone(), lasts / 2);
+    let change = stream.pick(settings.words("change")).clone();
+    let late = lasts / 2;
     let mut spare = view.spare.clone();
     stream.shuffle(&mut spare);
     match (change.as_str(), spare.first()) {
@@ -191,6 +192,7 @@ pub fn sent(request: Request) -> Action {
 }
 
 fn join(view: &View, member: MemberIndex) -> Action {
-    let (targets, flags) = (view.named(&[member]), vec![Flag::existing()]);
+    let targets = view.named(&[member]);
+    let flags = vec![Flag::existing()];
     Action::Start(StartAction { targets, wipe: true, flags })
 }

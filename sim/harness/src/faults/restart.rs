@@ -113,7 +113,8 @@ fn other_timing(before: (u64, u64), stream: &mut Stream) -> Option<[Vec<Flag>; 2
 
 /// `start TARGETS ...`. A member that is still stopping starts when its process has exited.
 pub fn start(action: &mut StartAction) -> Injection<'_> {
-    let (flags, wipe) = (&action.flags, action.wipe);
+    let flags = &action.flags;
+    let wipe = action.wipe;
     let injection = Injection::on_members(&mut action.targets, move |control, index| {
         let member = &control.cluster[index];
         let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
@@ -145,7 +146,8 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
 
 /// `restart TARGETS ...`.
 pub fn restart(action: &mut StartAction) -> Injection<'_> {
-    let (flags, wipe) = (&action.flags, action.wipe);
+    let flags = &action.flags;
+    let wipe = action.wipe;
     let injection = Injection::on_members(&mut action.targets, move |control, index| {
         let again = changed_launch(control.world, &control.cluster.members, index, flags, wipe);
         let member = &mut control.cluster[index];

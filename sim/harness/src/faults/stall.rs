@@ -92,7 +92,8 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
 /// Draws where threads stall. The fewer the sites, the more often a thread stalls at each.
 fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
-    let (sample, salt) = (given("sample"), stream.below(SALTS));
+    let sample = given("sample");
+    let salt = stream.below(SALTS);
     let (ms, of_lines) = AT_LINES[salt as usize % AT_LINES.len()];
     let within = settings.text("within").unwrap_or_default();
     let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {

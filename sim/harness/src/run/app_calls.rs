@@ -71,10 +71,13 @@ pub fn app_event(
     event: AppEvent,
 ) -> Result<(), Stop> {
     note_call(runner, host, &event);
-    let (index, now) = (app_index(runner, host), runner.world.now());
-    let (history, AppCalls { open, to_apps, idle }) = (&mut runner.history, &mut runner.app_calls);
+    let index = app_index(runner, host);
+    let now = runner.world.now();
+    let history = &mut runner.history;
+    let AppCalls { open, to_apps, idle } = &mut runner.app_calls;
     let process = host.map(|host| (host, runner.cluster[host].starts));
-    let (app, idle) = (&mut history.apps[index], idle.entry(process).or_default());
+    let app = &mut history.apps[index];
+    let idle = idle.entry(process).or_default();
     let between_apps = &mut history.between_apps;
     match event {
         AppEvent::Invoked(name, callee, call) if runner.cluster[callee].is_app() => {
@@ -130,7 +133,8 @@ pub fn app_event(
         }
         AppEvent::Stored(path, database) => {
             if !runner.cluster.generations.snapshots.contains_key(&database.digest) {
-                let (host, client) = (host.expect("it has a disk"), runner.traffic.new_client());
+                let host = host.expect("it has a disk");
+                let client = runner.traffic.new_client();
                 app.clients.insert(client);
                 runner.control().note_snapshot(host, client, path, &database);
             }

@@ -159,7 +159,8 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
 fn of_the_past(compacted: i64, newest: i64) -> Vec<Call> {
     let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
     revisions.retain(|it| (2..=newest).contains(it));
-    let (key, range_end) = (Blob::text("\0"), Blob::text("\0"));
+    let key = Blob::text("\0");
+    let range_end = Blob::text("\0");
     let watch = Watch { key, range_end, start_revision: compacted, ..Watch::default() };
     let is_near = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
     revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
@@ -187,7 +188,9 @@ fn state<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
 
 /// A read of all keys. One of the past needs no quorum.
 pub fn all_keys(revision: i64) -> Call {
-    let (key, range_end, serializable) = (Blob::text("\0"), Blob::text("\0"), revision > 0);
+    let key = Blob::text("\0");
+    let range_end = Blob::text("\0");
+    let serializable = revision > 0;
     Call::Range(Range {
         key,
         range_end,

@@ -56,7 +56,8 @@ pub fn request_detached(
 }
 
 fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
-    let (via, timeout) = (requested.via, requested.operation.timeout);
+    let via = requested.via;
+    let timeout = requested.operation.timeout;
     let op = if let Request::Watch { end, .. } = &requested.operation.request {
         watches::open(runner, via, call, end, timeout)
     } else {

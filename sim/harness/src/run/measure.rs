@@ -58,7 +58,8 @@ fn is_served(outcome: &Outcome) -> bool {
 
 /// The requests of a history that goes up to `now`.
 pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
-    let (load, probe) = (&history.load, probe_read());
+    let load = &history.load;
+    let probe = probe_read();
     let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
         Some(outcome) if !is_served(outcome) => NEVER,
         Some(_) => operation.completed.since(due).as_nanos() as u64,
@@ -119,14 +120,16 @@ pub fn requests(
 
 /// All figures of a run that has ended.
 pub fn measurement(history: &History) -> Measurement {
-    let (period, samples) = (period(history, history.ended), samples(history, history.ended));
+    let period = period(history, history.ended);
+    let samples = samples(history, history.ended);
     let steps = |(from, to): (Time, Time), count: u32| {
         let step = to.since(from) / count;
         // A request counts only in the steps in which it was due, and in which it ended.
         let mut by_step = vec![Vec::new(); count as usize];
         for sample in &samples {
             let number = |at: Time| at.since(from).as_nanos() / step.as_nanos().max(1);
-            let (due, ended) = (number(sample.due), number(sample.operation.completed));
+            let due = number(sample.due);
+            let ended = number(sample.operation.completed);
             for number in [due].into_iter().chain((ended != due).then_some(ended)) {
                 by_step.get_mut(number as usize).into_iter().for_each(|own| own.push(*sample));
             }

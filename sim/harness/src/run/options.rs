@@ -480,7 +480,9 @@ impl Options {
     /// What computing costs in the sandbox, if it takes time.
     pub fn cpu_costs(&self) -> Option<CpuCosts> {
         let [calls, system_call, kilobyte] = CALIBRATION.map(|it| self.settings.duration(it.0));
-        let (per_thousand_calls, per_system_call, per_kilobyte) = (calls?, system_call?, kilobyte?);
+        let per_thousand_calls = calls?;
+        let per_system_call = system_call?;
+        let per_kilobyte = kilobyte?;
         (self.is_measured() && !self.settings.has("no-cpu-model")).then_some(CpuCosts {
             per_thousand_calls,
             per_system_call,

@@ -329,7 +329,8 @@ impl<'w> Runner<'w> {
                     return event;
                 }
             }
-            let (number, kinds) = (branch.number, branch.kinds());
+            let number = branch.number;
+            let kinds = branch.kinds();
             self.streams.branch(number, &kinds);
             let simulation = self.world.simulation_mut().expect("`from` needs virtual time");
             simulation.branch(number, &kinds);

@@ -198,7 +198,8 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
 
 /// Performs an action that an application has asked for. Only a repair may be needless.
 pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
-    let (now, asked) = (runner.world.now(), Statement::Do(action.clone()));
+    let now = runner.world.now();
+    let asked = Statement::Do(action.clone());
     let given = Statement::At(now.since(runner.schedule.began), action.clone());
     let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
     let why = match now < runner.schedule.ends {

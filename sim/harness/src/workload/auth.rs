@@ -107,7 +107,8 @@ fn span(stream: &mut Stream) -> (Blob, Blob) {
 /// A transaction with few parts, so that often only one of them lacks permission.
 fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
     let [success, failure] = [(); 2].map(|()| {
-        let ((key, range_end), prev_kv) = (span(stream), stream.below(3) == 0);
+        let (key, range_end) = span(stream);
+        let prev_kv = stream.below(3) == 0;
         match stream.below(8) {
             0 | 1 => vec![TxnOp::Put(put(key))],
             2 => vec![TxnOp::Range(Range { key, range_end, ..Range::default() })],
@@ -116,7 +117,8 @@ fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
             _ => Vec::new(),
         }
     });
-    let ((key, range_end), target) = (span(stream), Target::Version(0));
+    let (key, range_end) = span(stream);
+    let target = Target::Version(0);
     let compare = Compare { key, range_end, operator: Operator::Greater, target };
     Txn { compare: Vec::from_iter((stream.below(2) == 0).then_some(compare)), success, failure }
 }
@@ -150,10 +152,12 @@ impl AuthWorkload {
 
     /// An administrator's request. Some name what does not exist, or exists already.
     fn change(&mut self, stream: &mut Stream) -> AuthCall {
-        let (of_user, of_role) = (stream.below(NAMES), stream.below(NAMES));
-        let (user, role) = (user(of_user), role(of_role));
-        let (password, grants) =
-            (&mut self.passwords[of_user as usize], &mut self.grants[of_role as usize]);
+        let of_user = stream.below(NAMES);
+        let of_role = stream.below(NAMES);
+        let user = user(of_user);
+        let role = role(of_role);
+        let password = &mut self.passwords[of_user as usize];
+        let grants = &mut self.grants[of_role as usize];
         match stream.below(100) {
             0..32 if grants.len() < GRANTS_MAX => {
                 let (key, end) = span(stream);
@@ -193,13 +197,15 @@ impl AuthWorkload {
 
     /// A worker's request. One login in five tries the password before the latest.
     fn work(&mut self, index: usize, stream: &mut Stream) -> Call {
-        let (number, worker) = (index as u64 % NAMES, &mut self.workers[index]);
+        let number = index as u64 % NAMES;
+        let worker = &mut self.workers[index];
         if worker.needs_login {
             let latest = self.passwords[number as usize] as i64;
             let password = format!("word{}", latest - i64::from(stream.below(5) == 0));
             return Call::Authenticate { user: user(number), password };
         }
-        let ((key, range_end), prev_kv) = (span(stream), stream.below(3) == 0);
+        let (key, range_end) = span(stream);
+        let prev_kv = stream.below(3) == 0;
         // Only reads may reach the keys of other workloads.
         let read_end = if stream.below(6) == 0 { Blob::text("\0") } else { range_end.clone() };
         let range = Range { key: key.clone(), range_end: read_end.clone(), ..Range::default() };
@@ -215,7 +221,8 @@ impl AuthWorkload {
             95 => Call::HashKv { revision: 0 },
             96 => Call::Defragment,
             _ => {
-                let (user, role) = (user(NAMES), role(NAMES));
+                let user = user(NAMES);
+                let role = role(NAMES);
                 Call::Auth(Box::new(match stream.below(8) {
                     0 => AuthCall::UserList,
                     1 => AuthCall::RoleList,

@@ -107,7 +107,8 @@ impl Pool {
         match stream.below(3) {
             0 => prefix(self.numbered(first)),
             _ => {
-                let (a, b) = (self.numbered(first), self.numbered(next));
+                let a = self.numbered(first);
+                let b = self.numbered(next);
                 if a < b { (a, b) } else { (b, a) }
             }
         }

@@ -60,7 +60,8 @@ impl Disk {
     /// end are dropped. Not a disk operation.
     pub fn store(&self, inode: u64, offset: u64, bytes: &[u8]) {
         let mut state = lock(&self.state);
-        let (now, end) = (state.queue.now(), state.queue.free_at());
+        let now = state.queue.now();
+        let end = state.queue.free_at();
         if let Some(file) = state.files.get_mut(&(inode as InodeNumber))
             && let count @ 1.. = bytes.len().min(file.len().saturating_sub(offset) as usize)
         {

@@ -127,7 +127,8 @@ impl File {
             let pages = state.file(self.node).pages();
             Ok((!state.faults.next_read).then(|| pages.clone()))
         });
-        let (pages, mut buffer) = (pages.ok()??, vec![0; READAHEAD_BYTES]);
+        let pages = pages.ok()??;
+        let mut buffer = vec![0; READAHEAD_BYTES];
         for offset in (0..len).step_by(READAHEAD_BYTES) {
             self.read_at(offset, &mut buffer).ok()?;
         }

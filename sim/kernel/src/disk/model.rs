@@ -218,7 +218,8 @@ mod tests {
         let waits_ms = |throttle, requests_per_sync| {
             let limits =
                 DiskModel { iops: Some(200), throttle, requests_per_sync, ..DiskModel::default() };
-            let (mut throttle, now) = (Throttle::default(), 5_000_000_000);
+            let mut throttle = Throttle::default();
+            let now = 5_000_000_000;
             let sent = Writeback::of([(0, 100)].into_iter());
             let waits = Vec::from_iter((0..110).map(|_| throttle.admit(now, sent, &limits) - now));
             [9, 10, 11, 109].map(|sync| waits[sync] / 1_000_000)

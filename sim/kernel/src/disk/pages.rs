@@ -164,7 +164,8 @@ impl Pages {
     /// Sets the length; returns the truncated pages.
     pub(super) fn set_len(&mut self, len: u64) -> Taken {
         self.len = len;
-        let (first, within) = ((len / PAGE as u64) as usize, (len % PAGE as u64) as usize);
+        let first = (len / PAGE as u64) as usize;
+        let within = (len % PAGE as u64) as usize;
         let mut taken = Vec::new();
         if self.pages.len() > first {
             let page = &self.pages[first];
@@ -205,7 +206,8 @@ impl Pages {
 impl Pages {
     /// The bytes of a range. Bytes shared with the base image are not copied.
     pub fn share(&self, range: Range<usize>) -> Bytes {
-        let (offset, len) = (range.start as u64, range.len());
+        let offset = range.start as u64;
+        let len = range.len();
         if parts(offset, len).all(|(page, ..)| matches!(self.page(page), Page::Base)) {
             return self.base.slice(range);
         }
@@ -220,7 +222,8 @@ mod tests {
     use super::*;
 
     fn content(pages: &Pages) -> Vec<u8> {
-        let (mut read, mut appended) = (vec![1; pages.len() as usize], Vec::new());
+        let mut read = vec![1; pages.len() as usize];
+        let mut appended = Vec::new();
         pages.read(0, &mut read);
         pages.append_to(0, read.len(), &mut appended);
         assert_eq!(read, appended);

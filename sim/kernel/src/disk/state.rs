@@ -141,7 +141,9 @@ fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) ->
         1..=8 => format!("{:?}", String::from_utf8_lossy(content)),
         _ => format!("file and place {rest:?}, {} bytes {:016x}", content.len(), digest(content)),
     };
-    let (name, begun, end) = (NAMES[*code as usize], seconds(begun), seconds(end));
+    let name = NAMES[*code as usize];
+    let begun = seconds(begun);
+    let end = seconds(end);
     format!("{begun} {index} disk {name} {content} until {}", end.trim_start())
 }
 
@@ -344,7 +346,8 @@ impl State {
     }
 
     pub(super) fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let (node, (dir, name)) = (self.find_file(from)?, self.names.find_parent(to)?);
+        let node = self.find_file(from)?;
+        let (dir, name) = self.names.find_parent(to)?;
         if self.names.get(dir, name).is_some() {
             return Err(ErrorKind::AlreadyExists.into());
         }
@@ -703,7 +706,8 @@ impl State {
     /// Removes the `missing` names from `dir` and makes everything durable. No process may have
     /// this disk open.
     pub(super) fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
-        let (begun, end) = (self.queue.now(), self.queue.free_at());
+        let begun = self.queue.now();
+        let end = self.queue.free_at();
         for name in missing {
             self.names.set(dir, name, None, end);
             self.trace = mix(self.trace, digest(name.as_bytes()));

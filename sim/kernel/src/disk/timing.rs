@@ -266,7 +266,8 @@ impl Queue {
         let requested = self.lanes[self.lane].busy_until;
         let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
         let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
-        let (mut begun, mut overtakes) = (requested, false);
+        let mut begun = requested;
+        let mut overtakes = false;
         for (_, other) in (0..).zip(&self.lanes).filter(|(at, _)| !overlaps && *at != self.lane) {
             let pending = &other.ends[other.ends.partition_point(|end| *end <= requested)..];
             begun = pending.first().map_or(begun, |end| begun.max(*end));

@@ -105,7 +105,8 @@ impl<M, T> Kernel<M, T> {
         let Some(Binding { host, listener: Some(_) }) = self.network.resolve(address) else {
             return;
         };
-        let (from, to) = (self.machine(from), self.machine(host));
+        let from = self.machine(from);
+        let to = self.machine(host);
         for delay in self.network.links.get_mut(from, to).datagram() {
             self.schedule(host, std::time::Duration::from_nanos(delay), task());
         }
@@ -155,7 +156,8 @@ impl<M, T> Kernel<M, T> {
     pub fn set_quality(&mut self, from: HostId, to: HostId, quality: Option<&LinkQuality>) {
         let Some(latency_ns) = self.network.links.get_mut(from, to).set(quality) else { return };
         // What has queued up behind a bandwidth limit is not left to trickle in.
-        let (by, connections) = (self.now + latency_ns, &self.network.connections);
+        let by = self.now + latency_ns;
+        let connections = &self.network.connections;
         self.queue.expedite(by, |scheduled| match scheduled {
             Scheduled::Segment(socket, _) => connections.link_to(*socket) == Some((from, to)),
             _ => false,

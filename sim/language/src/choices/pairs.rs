@@ -41,8 +41,8 @@ impl Pairs {
         let level = |count: u32, turns: u32| count * 1_000 / turns;
         let least = alternatives.iter().map(|&(it, turns)| level(self.count(it), turns)).min();
         let rank = |&(it, turns): &(usize, u32)| {
-            let (count, known) =
-                (self.count(it), self.row.iter().map(|other| self.both(it, *other)));
+            let count = self.count(it);
+            let known = self.row.iter().map(|other| self.both(it, *other));
             // For the sake of a new pair, an alternative may get one draw ahead of its share.
             let is_ahead = Some(level(count.saturating_sub(1), turns)) > least;
             let old_pairs = known.clone().filter(|it| *it > 0).count();
@@ -51,7 +51,8 @@ impl Pairs {
         let (chosen, _) = shuffled.into_iter().min_by_key(rank).expect("there is an alternative");
         self.row.push(chosen);
         for &other in &self.row {
-            let (low, high) = (chosen.min(other), chosen.max(other));
+            let low = chosen.min(other);
+            let high = chosen.max(other);
             self.met.extend((self.met.len()..=high).map(|it| vec![0; it + 1]));
             self.met[high][low] += 1;
         }

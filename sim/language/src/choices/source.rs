@@ -147,8 +147,10 @@ impl fmt::Display for Mark {
 
 /// Splits off a line's comment, and leaves single spaces between its words.
 fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
-    let (mut letters, mut comment) = (Vec::<Letter>::new(), None);
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut letters = Vec::<Letter>::new();
+    let mut comment = None;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for (column, (at, letter)) in (1..).zip(line.char_indices()) {
         let before = letters.last().map_or(' ', |it| it.letter);
         if !is_quoted && letter == '#' && matches!(before, ' ' | ';' | '"') {

@@ -21,7 +21,8 @@ pub(super) struct OpenRepeat {
 impl Reader {
     /// Parses `repeat N` or `end`, if the line is one of them.
     pub(super) fn repeat(&mut self, line: u32) -> Parsed<Option<Repeat>> {
-        let (column, statements) = (self.parser.column(), self.statements);
+        let column = self.parser.column();
+        let statements = self.statements;
         let outer: u64 = self.repeats.iter().map(|it| it.rounds).product();
         let parsed = self.parser.optional(&REPEAT);
         match parsed {

@@ -521,7 +521,8 @@ fn budgets_round_trip() {
     same("expect outage < 2s");
     same("expect errors all < 0.5%");
     same("expect throughput write > 100/s");
-    let (short, long) = ("expect median < 5ms", "expect p50 all < 5ms");
+    let short = "expect median < 5ms";
+    let long = "expect p50 all < 5ms";
     check(
         &format!("cluster p1\n{short}\nexpect p1 ready\n"),
         &format!("cluster p1\n{long}\nexpect p1 ready\n"),

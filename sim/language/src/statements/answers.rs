@@ -113,7 +113,8 @@ const METRIC: Word<Comparison> = Word(
     |text| {
         let end = text.find(|it| it == ' ' || it == '{' || SIGN.contains(&it))?;
         let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
-        let (subject, rest) = (&text[..end + labels], text[end + labels..].trim_start());
+        let subject = &text[..end + labels];
+        let rest = text[end + labels..].trim_start();
         let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
         let operand = operand.trim_start();
         let number = operand.parse::<f64>().ok().filter(|it| it.is_finite());
@@ -152,7 +153,8 @@ const FIELD: Custom<Comparison> = custom(field, |it| {
 });
 
 fn field(parser: &mut Parser) -> Parsed<Comparison> {
-    let (column, names) = (parser.column(), || FIELDS.split(' '));
+    let column = parser.column();
+    let names = || FIELDS.split(' ');
     parser.would_take("a field like `db-size<1MB`", []);
     let (comparison, tokens) = comparison(parser.rest()).ok_or(Failure::Mismatch)?;
     let Comparison { subject, relation, operand } = &comparison;
@@ -194,7 +196,8 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
         if operand.starts_with(SIGN) && !is_quoted {
             return None;
         } else if is_quoted || !operand.is_empty() {
-            let (subject, operand) = (kebab_case(subject), operand.to_owned());
+            let subject = kebab_case(subject);
+            let operand = operand.to_owned();
             return Some((Comparison { subject, relation, operand }, index + 1));
         }
     }

@@ -14,7 +14,8 @@ pub const USUAL_DISK: Custom<DiskModel> = Custom {
         if !is_usual {
             return Err(Failure::Mismatch);
         }
-        let (column, _) = (parser.column(), Switch(USUAL).parse(parser)?);
+        let column = parser.column();
+        let _ = Switch(USUAL).parse(parser)?;
         match MODEL.parse(parser)? {
             model if model == DiskModel::default() => invalid(column, NOTHING),
             model => Ok(model),

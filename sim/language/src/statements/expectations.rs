@@ -116,7 +116,8 @@ const PERCENTILE: Custom<u32> = Custom {
 };
 
 fn percentile(parser: &mut Parser) -> Parsed<u32> {
-    let (column, word) = (parser.column(), parser.peek_word().unwrap_or_default());
+    let column = parser.column();
+    let word = parser.peek_word().unwrap_or_default();
     let number = word.strip_prefix('p').filter(|it| it.starts_with(|it: char| it.is_ascii_digit()));
     let share = match (word, number) {
         ("max", _) => MAX,
@@ -154,7 +155,8 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     if known.contains(&word) {
         return Ok(named);
     }
-    let (expected, suggestion) = (vec![WANTED.to_owned()], nearest(word, known));
+    let expected = vec![WANTED.to_owned()];
+    let suggestion = nearest(word, known);
     Err(Failure::At(column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
 }
 

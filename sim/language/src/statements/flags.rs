@@ -40,7 +40,8 @@ fn looks_misspelt(name: &str) -> bool {
 fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     let mut given: Vec<Flag> = Vec::new();
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
-        let (column, long) = (parser.column(), flags::long(name).to_owned());
+        let column = parser.column();
+        let long = flags::long(name).to_owned();
         // The server judges any other name, since it may have been patched.
         if NO_FLAGS.contains(&name.as_str()) || !quoted && looks_misspelt(&long) {
             break;

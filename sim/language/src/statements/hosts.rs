@@ -42,7 +42,8 @@ syntax! {
 }
 
 pub const NEW_AUTHORITY: Custom<String> = name(|parser| {
-    let (column, name) = (parser.column(), plain::<String>("a name like `ca`").parse(parser)?);
+    let column = parser.column();
+    let name = plain::<String>("a name like `ca`").parse(parser)?;
     if parser.authorities.contains(&name) {
         return invalid(column, format!("the authority `{name}` is already declared"));
     }

@@ -24,7 +24,8 @@ use crate::syntax::{Failure, Form, Parsed, Parser, Place};
 
 /// The entries that begin a line.
 pub(crate) fn forms() -> impl Iterator<Item = &'static Form> {
-    let (actions, requests) = (actions::ACTION.forms, requests::REQUEST.forms);
+    let actions = actions::ACTION.forms;
+    let requests = requests::REQUEST.forms;
     [script::STATEMENT.forms, script::REPEAT.forms, actions, requests].into_iter().flatten()
 }
 

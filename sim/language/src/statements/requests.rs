@@ -266,14 +266,17 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if !REQUEST.forms.iter().any(|form| form.keyword == parser.peek_word()) {
         return Err(Failure::Mismatch);
     }
-    let (via, timeout) = (anywhere(parser, &VIA)?, anywhere(parser, &TIMEOUT)?);
-    let (column, request) = (parser.column(), REQUEST.parse(parser)?);
+    let via = anywhere(parser, &VIA)?;
+    let timeout = anywhere(parser, &TIMEOUT)?;
+    let column = parser.column();
+    let request = REQUEST.parse(parser)?;
     let is_open = matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
     if is_open && (via.is_some() || timeout.is_some()) {
         return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
     }
     parser.would_take("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
-    let (column, expect) = (parser.column(), ANSWERS.parse(parser)?);
+    let column = parser.column();
+    let expect = ANSWERS.parse(parser)?;
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
         return invalid(column, "`watch-cancel` awaits no answer: put `watch-events` above it");
     }
@@ -295,7 +298,8 @@ fn not_awaited(parser: &mut Parser) -> Parsed<Box<Operation>> {
     if parser.keyword != "at" {
         return Err(Failure::Mismatch);
     }
-    let (column, operation) = (parser.column(), operation(parser)?);
+    let column = parser.column();
+    let operation = operation(parser)?;
     match operation.request {
         Request::WatchEvents { .. } => {
             invalid(column, "`at` cannot schedule `watch-events`: put it below the `run`")
@@ -370,7 +374,8 @@ impl<T> Syntax for Clause<T> {
 const FIELDS: [&str; 5] = ["value", "version", "create", "mod", "lease"];
 pub const COMPARE: Custom<Compare> = Custom {
     parse: |parser| {
-        let (field, key) = (parser.word_of("a field", &FIELDS)?, KEY.parse(parser)?);
+        let field = parser.word_of("a field", &FIELDS)?;
+        let key = KEY.parse(parser)?;
         let operator = parser.word_of("an operator", &["=", "!=", "<", ">"])?;
         let operand = match field.as_str() {
             "value" => VALUE.parse(parser)?,

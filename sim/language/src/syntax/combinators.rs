@@ -91,7 +91,8 @@ pub(crate) struct Check<S: Syntax>(pub S, pub fn(&S::Value) -> bool, pub &'stati
 
 wraps! { Check.0 -> S::Value;
     fn parse(&self, parser: &mut Parser) -> Parsed<S::Value> {
-        let (column, value) = (parser.column(), self.0.parse(parser)?);
+        let column = parser.column();
+        let value = self.0.parse(parser)?;
         if self.1(&value) { Ok(value) } else { invalid(column, self.2) }
     }
 
@@ -108,7 +109,8 @@ pub(crate) type Valid = Result<(), String>;
 
 wraps! { Then.0 -> S::Value;
     fn parse(&self, parser: &mut Parser) -> Parsed<S::Value> {
-        let (column, value) = (parser.column(), self.0.parse(parser)?);
+        let column = parser.column();
+        let value = self.0.parse(parser)?;
         self.1(parser, &value).map(|()| value).or_else(|what| invalid(column, what))
     }
 

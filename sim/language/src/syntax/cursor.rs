@@ -94,7 +94,8 @@ impl Parser {
 
     /// Descriptions of what would have been valid here, and the valid words.
     fn expected(&self) -> (Vec<String>, Vec<&str>) {
-        let (mut expected, mut valid) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut valid = Vec::new();
         for (_, hint) in self.cursor.hints.iter().filter(|it| it.0.contains(&self.column())) {
             let (what, words) = match hint {
                 Hint::Word(word) => (format!("`{word}`"), vec![*word]),
@@ -164,8 +165,10 @@ impl Parser {
     /// In a tie, a success is preferred to a specific error, and that to a mismatch.
     pub fn longest<T>(&mut self, alternatives: &[Parse<T>]) -> Parsed<T> {
         let rank = |it: &Parsed<T>| (it.is_ok(), matches!(it, Err(Failure::At(..))));
-        let (start, first_hint) = (self.cursor.rest.clone(), self.cursor.hints.len());
-        let (mut best, mut best_rest) = (Err(Failure::Mismatch), start.clone());
+        let start = self.cursor.rest.clone();
+        let first_hint = self.cursor.hints.len();
+        let mut best = Err(Failure::Mismatch);
+        let mut best_rest = start.clone();
         for parse in alternatives {
             let own_hints = self.cursor.hints.len();
             let parsed = parse(self);

@@ -172,7 +172,8 @@ fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
 /// The alerts that fire.
 pub fn evaluate(series: &Series) -> Vec<Fired> {
     let first_firing = |alert: &Alert| {
-        let (needed, mut held) = (alert.minutes * 60 / STEP_SECONDS, 0);
+        let needed = alert.minutes * 60 / STEP_SECONDS;
+        let mut held = 0;
         let step = (0..series.steps()).position(|at| {
             held = if (alert.holds)(series, at) { held + 1 } else { 0 };
             held > needed
@@ -209,7 +210,8 @@ pub fn promtool_rules() -> String {
 /// A file for `promtool test rules`. It expects that no alert fires, so promtool lists those that
 /// do.
 pub fn promtool_test(series: &Series) -> String {
-    let (step, all) = (format!("{STEP_SECONDS}s"), format!("{}s", series.steps() * STEP_SECONDS));
+    let step = format!("{STEP_SECONDS}s");
+    let all = format!("{}s", series.steps() * STEP_SECONDS);
     let query = format!("min_over_time(timestamp(ALERTS{{alertstate='firing'}})[{all}:{step}])");
     let input =
         series.for_promtool().map(|(series, values)| json!({"series": series, "values": values}));

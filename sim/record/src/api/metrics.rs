@@ -32,7 +32,8 @@ impl Metrics {
     ///
     /// With the first line that is neither a comment nor a sample.
     pub fn read(page: &str) -> Result<Metrics, &str> {
-        let (mut metrics, mut kind) = (Metrics::default(), "");
+        let mut metrics = Metrics::default();
+        let mut kind = "";
         for line in page.lines().filter(|line| !line.is_empty()) {
             if line.starts_with('#') {
                 let declared = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' '));

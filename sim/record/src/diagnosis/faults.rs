@@ -109,7 +109,8 @@ fn causes<'a>(
         .filter(|it| it.invoked < finding.at && !matches!(it.outcome, Some(Outcome::Fail(_))));
     let requests = sent
         .filter_map(|it| Some((it.invoked, format!("{} was requested", it.call.maintenance()?))));
-    let (mut all, mut seen) = (Vec::from_iter(faults.chain(requests)), BTreeSet::new());
+    let mut all = Vec::from_iter(faults.chain(requests));
+    let mut seen = BTreeSet::new();
     all.sort_by_key(|(at, _)| *at);
     let all = Vec::from_iter(all.into_iter().map(|it| it.1).filter(|it| seen.insert(it.clone())));
     (1..=CAUSES_MAX).contains(&all.len()).then(|| words::and(all))

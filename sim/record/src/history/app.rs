@@ -227,7 +227,9 @@ pub struct Tenure<'a> {
 impl App {
     /// The intervals in which the application held resources. `ended` is the end of the run.
     pub fn tenures(&self, ended: Time) -> Vec<Tenure<'_>> {
-        let (mut all, mut open, app) = (Vec::new(), BTreeMap::new(), self);
+        let mut all = Vec::new();
+        let mut open = BTreeMap::new();
+        let app = self;
         for it in &self.claims {
             match &it.claim {
                 Claim::Acquire(holding) => _ = open.entry(holding).or_insert(it.latest),
@@ -327,7 +329,8 @@ impl History {
 
     /// The assertions that some run must satisfy, by message, and whether this run has.
     pub fn app_goals(&self) -> BTreeMap<&str, bool> {
-        let (mut by_kind, mut goals) = (BTreeMap::new(), BTreeMap::new());
+        let mut by_kind = BTreeMap::new();
+        let mut goals = BTreeMap::new();
         for (_, assertion) in self.apps.iter().flat_map(App::assertions) {
             if let Some(is_reached) = assertion.is_reached() {
                 *by_kind.entry((&*assertion.message, assertion.kind)).or_insert(false) |=

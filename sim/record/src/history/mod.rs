@@ -464,7 +464,8 @@ impl History {
 
     /// The waits of a kind that lie within a quiet period.
     pub fn waits_in(&self, period: &QuietPeriod, what: Awaited) -> impl Iterator<Item = &Wait> {
-        let (from, until) = (period.healed, period.until);
+        let from = period.healed;
+        let until = period.until;
         self.waits.iter().filter(move |it| it.what == what && from <= it.from && it.until <= until)
     }
 

@@ -27,7 +27,8 @@ use super::trust::Anybody;
 /// If a name is not ASCII.
 pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
     let encode = || -> Result<(String, String), Box<dyn Error>> {
-        let (subject, own) = (parameters(certificate, began_s)?, key(&certificate.key)?);
+        let subject = parameters(certificate, began_s)?;
+        let own = key(&certificate.key)?;
         let signed = match &certificate.issuer {
             None => subject.self_signed(&own)?,
             Some(by) => {

@@ -86,8 +86,8 @@ struct Exchange(PrivateKey, PublicKey);
 
 impl ActiveKeyExchange for Exchange {
     fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, rustls::Error> {
-        let (theirs, invalid) =
-            (UnparsedPublicKey::new(&X25519, theirs), PeerMisbehaved::InvalidKeyShare);
+        let theirs = UnparsedPublicKey::new(&X25519, theirs);
+        let invalid = PeerMisbehaved::InvalidKeyShare;
         agreement::agree(&self.0, theirs, invalid.into(), |secret| Ok(secret.into()))
     }
 
@@ -108,13 +108,15 @@ impl Tls {
     }
 
     fn generate() -> Result<Tls, Box<dyn std::error::Error>> {
-        let (mut authority, mut leaf) = (subject("detsim CA"), subject("detsim"));
+        let mut authority = subject("detsim CA");
+        let mut leaf = subject("detsim");
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let addresses = MemberIndex::below(HOSTS).map(host_address).chain([LOOPBACK]);
         leaf.subject_alt_names = addresses.map(SanType::IpAddress).collect();
         leaf.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let (signer, key) = (key(&[1; 32])?, key(&[2; 32])?);
+        let signer = key(&[1; 32])?;
+        let key = key(&[2; 32])?;
         let root = authority.self_signed(&signer)?;
         let leaf = leaf.signed_by(&key, &Issuer::new(authority, signer))?;
         let files =

@@ -143,7 +143,8 @@ impl FakeWorld {
             }
             Call::Status => {
                 let behind = self.lags.filter(|it| it.0 == member).map_or(0, |it| it.1);
-                let (raft_index, leader) = (self.revision as u64, 0);
+                let raft_index = self.revision as u64;
+                let leader = 0;
                 let raft_applied_index = raft_index - behind;
                 Body::Status { leader, raft_index, raft_applied_index, is_learner: false }
             }
@@ -301,7 +302,8 @@ impl Clients for FakeWorld {
         let outcome = self.answer(member, call);
         if let (true, Call::MemberRemove { id }) = (self.leaves, call) {
             let reason = "the member has been permanently removed from the cluster".to_owned();
-            let (member, exit) = ((id - 100) as usize, Exit { code: 0, reason });
+            let member = (id - 100) as usize;
+            let exit = Exit { code: 0, reason };
             self.pending
                 .push_back((self.now, WorldEvent::Exited { member: MemberIndex(member), exit }));
         }

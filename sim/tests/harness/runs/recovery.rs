@@ -49,7 +49,8 @@ fn members_of_etcd_that_join_together_have_time_to_wait_for_each_other() {
             world.capabilities.deny(Capability::Detcd, "it is a test");
         }
         let each = |verb| joining.iter().map(|name| format!("{verb} {name}\n")).collect::<String>();
-        let (hosts, added) = (each("member"), each("member-add") + &each("start"));
+        let hosts = each("member");
+        let added = each("member-add") + &each("start");
         let text = format!("cluster n1 n2 n3\n{hosts}start n1 n2 n3\n{added}heal\n");
         run_in(&text, 1, &mut world).history.recovery_within(Time::NEVER).as_millis()
     };

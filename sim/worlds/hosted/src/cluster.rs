@@ -103,7 +103,8 @@ impl<S: Simulator> Cluster<S> {
     }
 
     pub(crate) fn new(script: &Script, seed: u64, world: Reporter) -> Cluster<S> {
-        let (scenario, streams) = (script.to_string(), Streams::new(seed));
+        let scenario = script.to_string();
+        let streams = Streams::new(seed);
         let state = State { scenario, streams, drawn: 0, members: Vec::new(), changes: Vec::new() };
         Cluster { state: Arc::new(Mutex::new(state)), world }
     }

@@ -65,7 +65,8 @@ impl Pipes {
         self.open.retain(|_, pipe| world.has_connection(pipe.socket));
         self.numbers.retain(|_, number| self.open.contains_key(number));
         self.opened += 1;
-        let (Parcel { link: (from, to), socket, .. }, pipe) = (parcel, self.opened);
+        let Parcel { link: (from, to), socket, .. } = parcel;
+        let pipe = self.opened;
         let (sender, bytes) = unbounded_channel();
         // A host that the application has crashed sends nothing.
         let _ = self.hosts[from.0].1.send(Dial { pipe, host: self.hosts[to.0].0.clone(), bytes });

@@ -71,7 +71,8 @@ pub async fn run<R: Runtime>(
         R::spawn(accept_application::<R>(member, world.clone()));
     }
     while let Some(dial) = dials.recv().await {
-        let (link, world) = (Link::Pipe(dial.pipe), world.clone());
+        let link = Link::Pipe(dial.pipe);
+        let world = world.clone();
         R::spawn(async move {
             if fill_pipe::<R>(dial).await.is_err() {
                 world.tell(Report::Broken(link));
@@ -121,7 +122,8 @@ async fn accept_application<R: Runtime>(member: MemberIndex, world: Reporter) {
     let listener = R::bind(CLIENT_PORT).await.expect("nothing else runs on this host");
     for number in 0.. {
         let Ok(stream) = R::accept(&listener).await else { return };
-        let (link, (sender, answers)) = (Link::Application(member, number), unbounded_channel());
+        let link = Link::Application(member, number);
+        let (sender, answers) = unbounded_channel();
         world.tell(Report::Accepted(member, link, sender));
         R::spawn(serve::<R>(stream, link, answers, world.clone()));
     }

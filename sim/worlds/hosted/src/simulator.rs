@@ -74,7 +74,8 @@ pub fn run_once<F: Future<Output = HostResult> + 'static>(
     host: &str,
     task: F,
 ) -> impl Fn() -> Pin<Box<dyn Future<Output = HostResult>>> + use<F> {
-    let (task, refusal) = (Cell::new(Some(task)), format!("the host {host} cannot be restarted"));
+    let task = Cell::new(Some(task));
+    let refusal = format!("the host {host} cannot be restarted");
     move || {
         let task = task.take().ok_or_else(|| refusal.clone());
         Box::pin(async move { task?.await })

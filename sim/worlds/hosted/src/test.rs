@@ -171,7 +171,8 @@ impl<S: Simulator> Test<S> {
             let mut record = run::run(&Setup { scenario: self.name(), script, seed }, &mut world);
             if record.verdict == Verdict::Passed && !world.is_finished() {
                 let what = "the scenario ended before all clients had returned".to_owned();
-                let (at, event) = (world.now(), Observed::ApplicationUnfinished);
+                let at = world.now();
+                let event = Observed::ApplicationUnfinished;
                 record.execution.deviations.push(Deviation {
                     at,
                     event,
@@ -192,7 +193,8 @@ impl<S: Simulator> Test<S> {
 
     /// Writes a run's page, and adds its path and the command that replays it to the text.
     fn failure(&self, text: String, record: RunRecord) -> Failure {
-        let (seed, filter) = (record.seed, self.name.as_deref().unwrap_or_default());
+        let seed = record.seed;
+        let filter = self.name.as_deref().unwrap_or_default();
         let command = format!("{SEED}={seed} cargo test {filter}").trim_end().to_owned();
         let folder = std::path::absolute(PAGES).unwrap_or_else(|_| PathBuf::from(PAGES));
         let stem = self.name().replace("::", "-").replace('/', "-");

@@ -80,7 +80,8 @@ struct Content {
 
 /// The file that the chunks of a snapshot make, if they are complete, and the outcome of saving it.
 pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, Outcome) {
-    let (disk, at) = (MemoryDisk::new(), NamedPath::new(name, format!("{name}.db")));
+    let disk = MemoryDisk::new();
+    let at = NamedPath::new(name, format!("{name}.db"));
     let saved = match detcd::backup::save(&disk, &at, chunks.into_iter().map(Ok)) {
         Ok(saved) => saved,
         Err(error) => return (None, Outcome::Fail(error.to_string())),
@@ -88,7 +89,8 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
     let file = disk.read(&at.path).expect("it was saved");
     let outcome = match detcd::backup::verify(&file).and_then(|()| content(file.clone())) {
         Ok(Content { revision, index }) => {
-            let (size_bytes, version) = (saved.size_bytes, saved.version);
+            let size_bytes = saved.size_bytes;
+            let version = saved.version;
             let body = Body::Snapshot { size_bytes, version, revision, index };
             Outcome::Ok(Reply { header: Header::default(), body })
         }
@@ -202,12 +204,15 @@ pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
 fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     /// What a row takes besides its value.
     const OVERHEAD: u64 = 80;
-    let (disk, value) = (MemoryDisk::new(), Bytes::from(vec![b'v'; value_bytes]));
+    let disk = MemoryDisk::new();
+    let value = Bytes::from(vec![b'v'; value_bytes]);
     let mut database = Bolt::create(Arc::new(disk.clone()), NAME, BoltOptions::ETCD)?;
     schema::initialize(&mut database)?;
     let mut rows = (2..).map(|revision: i64| {
-        let (key, value) = (format!("/preloaded/{revision:09}").into(), value.clone());
-        let (create_revision, mod_revision) = (revision, revision);
+        let key = format!("/preloaded/{revision:09}").into();
+        let value = value.clone();
+        let create_revision = revision;
+        let mod_revision = revision;
         let kv =
             mvccpb::KeyValue { key, create_revision, mod_revision, version: 1, value, lease: 0 };
         BucketChange::put(

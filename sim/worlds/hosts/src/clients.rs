@@ -182,7 +182,8 @@ impl KernelSockets<'_> {
         bytes: &[u8],
     ) -> Option<(usize, Unreadable)> {
         self.kernel.consume(socket, bytes.len() as u64);
-        let (id, mut plain) = (self.id(socket), Vec::new());
+        let id = self.id(socket);
+        let mut plain = Vec::new();
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
         let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
         let alert = tls.as_mut().filter(|_| !is_alive).map(Session::alert).unwrap_or_default();

@@ -73,7 +73,8 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
 ///
 /// If the world lacks the capability, or the fault does not fit the state of its hosts.
 pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError> {
-    let (testbed, (capability, members, state)) = (world.testbed(), requirements(&fault));
+    let testbed = world.testbed();
+    let (capability, members, state) = requirements(&fault);
     if capability.is_some_and(|it| !testbed.capabilities.has(it)) {
         return Err(refusal(world, &fault));
     }
@@ -172,7 +173,8 @@ fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
 }
 
 fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
-    let (kernel, (wal_dir, snap_dir)) = (&mut testbed.kernel, &testbed.hosts[member].dirs);
+    let kernel = &mut testbed.kernel;
+    let (wal_dir, snap_dir) = &testbed.hosts[member].dirs;
     let host = host_of(member);
     let disk = VirtualDisk::over(kernel.disk(host).clone(), PageCache::default());
     let mut is_damaged = false;

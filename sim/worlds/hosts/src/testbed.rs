@@ -210,7 +210,8 @@ impl Testbed {
             return Vec::new();
         }
         let disk = self.kernel.disk(host_of(host));
-        let (mut files, mut paths) = (Vec::new(), disk.names(""));
+        let mut files = Vec::new();
+        let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
             let Some((length, used)) = disk.extent(&path) else {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));

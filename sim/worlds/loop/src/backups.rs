@@ -67,8 +67,8 @@ impl Backups for LoopWorld {
             !["bump-revision", "mark-compacted", "skip-hash-check"].contains(&name.as_str())
         });
         let known: Vec<(String, String)> = known.cloned().collect();
-        let (planted, names) =
-            (self.shared.options.planted, self.shared.testbed.kernel.names().clone());
+        let planted = self.shared.options.planted;
+        let names = self.shared.testbed.kernel.names().clone();
         self.run_tool(index, |disk, lines| {
             let config = parse(&known).map_err(|(exit, _)| exit)?;
             let settings = settings(&config, restore, planted);

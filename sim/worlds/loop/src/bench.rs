@@ -189,7 +189,8 @@ impl Measured {
         } else {
             Call::Range(Range { key, ..Range::default() })
         };
-        let (op, member) = (OpId(number), MemberIndex(number as usize % MEMBERS));
+        let op = OpId(number);
+        let member = MemberIndex(number as usize % MEMBERS);
         self.world.invoke(op, member, &call, PATIENCE);
         self.history.operations.push(Operation {
             id: op,

@@ -269,7 +269,9 @@ impl LoopWorld {
             Wire::Messages => Encoding::Typed,
             Wire::Bytes => Encoding::Bytes,
         };
-        let (seed, disk, link) = (options.seed, options.disk, options.peers.clone());
+        let seed = options.seed;
+        let disk = options.disk;
+        let link = options.peers.clone();
         let settings =
             detsim_kernel::Settings { seed, disk, window_bytes: options.tcp_window_bytes };
         let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);

@@ -91,7 +91,8 @@ impl Hosts for LoopWorld {
     }
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
-        let (host, detcd) = (&self.shared.hosts[member], self.detcd(member));
+        let host = &self.shared.hosts[member];
+        let detcd = self.detcd(member);
         let running = detcd.and_then(|detcd| detcd.member());
         let raft = running.and_then(raft_view);
         MemberStatus {

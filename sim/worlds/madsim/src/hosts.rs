@@ -36,7 +36,8 @@ impl Sim {
         clients.set(clients.get() + 1);
         let task = run_once(name.as_ref(), task);
         self.host(name, move || {
-            let (task, clients) = (task(), Rc::clone(&clients));
+            let task = task();
+            let clients = Rc::clone(&clients);
             async move {
                 task.await?;
                 clients.set(clients.get() - 1);

@@ -78,7 +78,8 @@ impl ProcessWorld {
         host: MemberIndex,
         program: &Program,
     ) -> Result<(), WorldError> {
-        let (path, now) = (app::locate(program)?, self.now());
+        let path = app::locate(program)?;
+        let now = self.now();
         let certificates = self.directory.join(CERTIFICATES);
         let mut program = program.with_certificates(&certificates.display().to_string());
         let member = &mut self.members[host];

@@ -87,7 +87,8 @@ impl Backups for ProcessWorld {
     }
 
     fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
-        let ((bytes, imported), file) = (backup::obtain(origin)?, self.backup_file(name));
+        let (bytes, imported) = backup::obtain(origin)?;
+        let file = self.backup_file(name);
         let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
         std::fs::write(&file, &bytes).map_err(harness)?;
         Ok((imported, bytes.len() as u64))
@@ -97,7 +98,8 @@ impl Backups for ProcessWorld {
 impl ProcessWorld {
     /// Saves a fully received snapshot under its name.
     pub(super) fn save_backup(&self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
-        let ((file, outcome), path) = (backup::assemble(name, chunks), self.backup_file(name));
+        let (file, outcome) = backup::assemble(name, chunks);
+        let path = self.backup_file(name);
         match file.map_or(Ok(()), |file| std::fs::write(&path, file)) {
             Ok(()) => outcome,
             Err(error) => Outcome::Fail(format!("{}: {error}", path.display())),

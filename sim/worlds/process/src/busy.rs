@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn only_busy_intervals_count_and_adjacent_ones_are_joined() {
-        let (mut busy, at) = (Busy::default(), |s| Time::ZERO.after(Duration::from_secs(s)));
+        let mut busy = Busy::default();
+        let at = |s| Time::ZERO.after(Duration::from_secs(s));
         for (second, ms) in (0..).zip([5_000, 5_100, 6_000, 7_000, 7_500, 8_500]) {
             busy.sample(at(second), || Duration::from_millis(ms));
         }

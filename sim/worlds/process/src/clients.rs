@@ -108,7 +108,8 @@ impl ClientHost {
     /// Sockets whose clock counts from `began`.
     pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
         let (endpoints, tls, hosts, failure, open, touched) = Default::default();
-        let (poll, events) = (Poll::new()?, Events::with_capacity(64));
+        let poll = Poll::new()?;
+        let events = Events::with_capacity(64);
         let buffer = vec![0; READ_BYTES];
         Ok(ClientHost {
             window_bytes: WINDOW_BYTES,

@@ -111,7 +111,8 @@ impl ProcessWorld {
 
     /// The same for a tool. It runs on the member's disk, and quotes paths in its errors.
     pub(crate) fn place_for_tool(&self, member: MemberIndex, path: &str) -> PathBuf {
-        let (place, relative) = (self.place(member, path), detsim_hosts::path(path));
+        let place = self.place(member, path);
+        let relative = detsim_hosts::path(path);
         let is_below = !relative.is_empty() && place == self.members[member].host.data(path);
         if is_below { relative.into() } else { place }
     }

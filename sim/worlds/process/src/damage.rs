@@ -75,7 +75,8 @@ fn record(file: &File, at: u64) -> io::Result<Option<(u64, u64)>> {
     let mut frame = [0; 8];
     file.read_exact_at(&mut frame, at)?;
     let frame = u64::from_le_bytes(frame);
-    let (length, padding) = (frame & ((1 << 56) - 1), frame >> 56 & 7);
+    let length = frame & ((1 << 56) - 1);
+    let padding = frame >> 56 & 7;
     let end = at + 8 + length;
     Ok((length > 0).then_some((end - 1, end + padding)))
 }
@@ -118,7 +119,8 @@ mod tests {
     fn damage_hits_the_used_part_of_the_newest_segment() {
         let log = std::env::temp_dir().join(format!("detsim-damage-{}", std::process::id()));
         std::fs::create_dir_all(&log).unwrap();
-        let (old, new) = (log.join("0-0.wal"), log.join("1-7.wal"));
+        let old = log.join("0-0.wal");
+        let new = log.join("1-7.wal");
         std::fs::write(&old, [1; 100]).unwrap();
         std::fs::write(log.join("2.tmp"), [1; 100]).unwrap();
         // Two records: 600 bytes without padding, 397 bytes with three.

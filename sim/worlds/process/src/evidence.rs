@@ -31,7 +31,8 @@ impl ProcessWorld {
             }
             // Without room for the copy, the logs are still worth keeping.
             let _ = member.host.keep_disk();
-            let (mut lines, mut dropped) = (VecDeque::new(), 0);
+            let mut lines = VecDeque::new();
+            let mut dropped = 0;
             for (incarnation, (process, text)) in (0..).zip(member.host.logs()) {
                 let span = (time(process.started), time(process.ended.unwrap_or(process.started)));
                 let mut state = None;
@@ -68,8 +69,10 @@ pub fn add_once(names: &mut Vec<String>, name: &str) {
 /// time. A line without a time has that of the line before it. Those at the end are what the
 /// runtime printed as the process died.
 fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<LogEvent> {
-    let (mut events, mut timed) = (Vec::new(), 0);
-    let (mut last, mut zone_ns) = (started, None);
+    let mut events = Vec::new();
+    let mut timed = 0;
+    let mut last = started;
+    let mut zone_ns = None;
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
         let (time_of_day_ns, mut event) = parse_timed(line);
         if let Some(time_of_day_ns) = time_of_day_ns {

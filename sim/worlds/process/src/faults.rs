@@ -60,8 +60,8 @@ impl Faults for ProcessWorld {
         match (target, &self.relays) {
             (FaultTarget::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
             (FaultTarget::Member(member), _) => {
-                let (mut effects, hardware) =
-                    (self.members[member].effects, &self.members[member].host.hardware);
+                let mut effects = self.members[member].effects;
+                let hardware = &self.members[member].host.hardware;
                 effects.add_many(FaultEffect::OperationSlowed, hardware.slowed() as i64);
                 effects
             }

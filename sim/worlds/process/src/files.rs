@@ -94,7 +94,8 @@ pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let target = to.join(entry.file_name());
         if kind.is_dir() {
             copy_folder(&entry.path(), &target)?;
         } else if kind.is_file() {
@@ -108,7 +109,8 @@ fn copy_sparsely(from: &File, to: &File) -> io::Result<()> {
     let metadata = from.metadata()?;
     to.set_permissions(metadata.permissions())?;
     to.set_len(metadata.len())?;
-    let (mut chunk, zeros) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let zeros = vec![0; CHUNK_BYTES];
     let mut at = 0;
     loop {
         // Most file systems know what was never written. With the others, it is read.

@@ -67,8 +67,12 @@ impl Host {
             let link = directory.join("disk");
             symlink(disk.path(), &link).map_err(|error| harness(&link, &error))?;
         }
-        let (child, is_paused, is_stopping) = (None, false, false);
-        let (incarnations, former_disks, exit) = (Vec::new(), 0, None);
+        let child = None;
+        let is_paused = false;
+        let is_stopping = false;
+        let incarnations = Vec::new();
+        let former_disks = 0;
+        let exit = None;
         Ok(Host {
             directory,
             small_disk,
@@ -136,7 +140,8 @@ impl Host {
 
     /// Restores the copy saved by `remember`.
     pub fn roll_back(&mut self) -> std::io::Result<()> {
-        let (disk, aside) = (self.directory.join("disk"), self.directory.join("remembered"));
+        let disk = self.directory.join("disk");
+        let aside = self.directory.join("remembered");
         if !aside.exists() {
             return Ok(());
         }

@@ -29,13 +29,13 @@ impl ProcessWorld {
         add_defaults(&mut flags, place.flags().into_iter().chain(tls));
         confine::move_paths(&mut flags, |path| self.place(member, path));
         if self.relays.is_some() {
-            let (relay, behind) =
-                (self.addresses.peer(member), self.addresses.behind_relay(member));
+            let relay = self.addresses.peer(member);
+            let behind = self.addresses.behind_relay(member);
             for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-peer-urls") {
                 *value = value.replace(&relay, &behind);
             }
-            let (relay, behind) =
-                (self.addresses.client(member), self.addresses.behind_client_relay(member));
+            let relay = self.addresses.client(member);
+            let behind = self.addresses.behind_client_relay(member);
             for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-client-urls") {
                 *value = value.replace(&relay, &behind);
             }

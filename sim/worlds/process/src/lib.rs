@@ -330,7 +330,8 @@ impl ProcessWorld {
         host.hardware =
             hardware.map_err(|it| WorldError::Harness(format!("cannot limit a disk: {it}")))?;
         if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
-            let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
+            let at = self.addresses.peer(member);
+            let upstream = self.addresses.behind_relay(member);
             relays.add(member, Dialers::Peers, &at, &upstream)?;
             let at = self.addresses.client(member);
             let upstream = self.addresses.behind_client_relay(member);
@@ -338,7 +339,8 @@ impl ProcessWorld {
         }
         let address = self.addresses.client(member).parse().ok();
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
-        let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
+        let log = host.data("data/member/wal");
+        let snap = host.data("data/member/snap");
         self.members.push(Member {
             host,
             app,
@@ -474,7 +476,8 @@ impl Hosts for ProcessWorld {
         let flags = self.flags(member, server, launch)?;
         flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
         let arguments = detsim_servers::arguments(&flags);
-        let (program, version) = (server.program.clone(), server.version.clone());
+        let program = server.program.clone();
+        let version = server.version.clone();
         let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
         let listens = value("--listen-client-urls=").expect("it has a default");
         let listens = listens.split(',').next().and_then(|url| url.split_once("://"));

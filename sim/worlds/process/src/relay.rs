@@ -352,7 +352,8 @@ fn relay(
     upstream: Result<TcpStream, SocketAddr>,
     shared: &Arc<Shared>,
 ) -> std::io::Result<()> {
-    let (there, back) = (opener.map(|end| (end, opened)), opener.map(|end| (opened, end)));
+    let there = opener.map(|end| (end, opened));
+    let back = opener.map(|end| (opened, end));
     let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
     let upstream = upstream.or_else(TcpStream::connect)?;
     downstream.set_nodelay(true)?;

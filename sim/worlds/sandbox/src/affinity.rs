@@ -45,7 +45,8 @@ mod linux {
         /// Takes a processor with the fewest worlds; of those the current one, which Linux has
         /// chosen with other processes in mind. `None` if that is not allowed.
         pub fn current_thread() -> Option<Pinned> {
-            let (allowed, current) = (sched_getaffinity(None).ok()?, sched_getcpu());
+            let allowed = sched_getaffinity(None).ok()?;
+            let current = sched_getcpu();
             let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
             let load =
                 |it: &usize| (taken.iter().filter(|other| *other == it).count(), *it != current);

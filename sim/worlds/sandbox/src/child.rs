@@ -127,7 +127,8 @@ impl Child {
         let (Some(input), Some(output)) = (process.stdin.take(), process.stdout.take()) else {
             unreachable!("both are pipes")
         };
-        let (input, output) = (OwnedFd::from(input).into(), OwnedFd::from(output).into());
+        let input = OwnedFd::from(input).into();
+        let output = OwnedFd::from(output).into();
         Ok(Child::new(Pid::from_child(&process), input, output))
     }
 
@@ -193,9 +194,11 @@ impl Child {
     /// A copy of the process, which ends with `detsim` at the latest. `None` if the guest
     /// or the machine does not allow that.
     pub fn fork(&mut self) -> Option<Child> {
-        let ((its_input, input), (output, its_output)) = (io::pipe().ok()?, io::pipe().ok()?);
+        let (its_input, input) = io::pipe().ok()?;
+        let (output, its_output) = io::pipe().ok()?;
         let path = |it: RawFd| path_of(it).ok()?.into_string().ok();
-        let (from, to) = (path(its_input.as_raw_fd())?, path(its_output.as_raw_fd())?);
+        let from = path(its_input.as_raw_fd())?;
+        let to = path(its_output.as_raw_fd())?;
         let mut request = Batch::default();
         request.push(&Event::Fork { input: from, output: to });
         let answer = request.send(|batch| calls(self.exchange(batch).ok()?).next());

@@ -145,7 +145,8 @@ fn real(name: &str) -> PathBuf {
 /// Leaves out what differs between two installations of the same files.
 fn describe(path: &Path) -> Option<Input> {
     let found = path.symlink_metadata().ok()?;
-    let (mode, plain) = (u64::from(found.mode()), Input::default());
+    let mode = u64::from(found.mode());
+    let plain = Input::default();
     Some(match mode & S_IFMT {
         S_IFDIR => Input { mode: S_IFDIR | 0o755, ..plain },
         S_IFLNK => Input { mode, target: path.read_link().ok()?.to_str()?.to_owned(), ..plain },

@@ -74,7 +74,8 @@ pub fn in_image(bytes: &[u8], base: u64, patched: u32) -> Image {
         let mut headers = elf.elf_program_headers().iter();
         let linker = headers.find_map(|it| it.interpreter(elf.endian(), bytes).ok()?);
         let bias = if file.kind() == ObjectKind::Dynamic { base } else { 0 };
-        let (found, of_go) = (sites(&file, patched), symbols::of_go(&file));
+        let found = sites(&file, patched);
+        let of_go = symbols::of_go(&file);
         let polls = of_go.iter().flatten().filter(|(_, name)| POLLS.contains(&name.as_str()));
         Some(Image {
             sites: found.iter().flatten().map(|site| site.address + bias).collect(),
@@ -120,7 +121,8 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
     if patched == 0 {
         return Some(Vec::new());
     }
-    let (functions, mut sites) = (functions(file), Vec::new());
+    let functions = functions(file);
+    let mut sites = Vec::new();
     for section in file.sections().filter(|it| it.kind() == SectionKind::Text) {
         let (Ok(code), Some((offset, _))) = (section.data(), section.file_range()) else {
             continue;
@@ -131,7 +133,8 @@ fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
             sought.flat_map(|(_, encoding)| memmem::find_iter(code, encoding)).collect();
         let in_function = |function: &Range<u64>| {
             let within = |address: u64| Some(address.checked_sub(start)? as usize);
-            let (from, to) = (within(function.start)?, within(function.end)?.min(code.len()));
+            let from = within(function.start)?;
+            let to = within(function.end)?.min(code.len());
             let length = to.checked_sub(from).filter(|it| *it > 0)?;
             let extent = from..code.len().min(to + OVERHANG_BYTES);
             candidates.range(extent.clone()).next()?;
@@ -174,7 +177,9 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
         let rest = code.get(at as usize..).unwrap_or_default();
         Decoder::with_ip(64, rest, at, DecoderOptions::NONE).into_iter()
     };
-    let (mut reached, mut targets, mut has_switch) = (BTreeMap::new(), vec![0], false);
+    let mut reached = BTreeMap::new();
+    let mut targets = vec![0];
+    let mut has_switch = false;
     while let Some(target) = targets.pop() {
         for it in from(target) {
             use Mnemonic::{Call, Hlt, INVALID, Int3, Jmp, Ret, Ud2};

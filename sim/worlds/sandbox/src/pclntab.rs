@@ -65,7 +65,8 @@ impl<'a> Table<'a> {
             _ => return None,
         };
         let offset = |nth: u64| word(first + nth).filter(|it| *it < bytes.len() as u64);
-        let (names, index) = (offset(0)?, offset(4)?);
+        let names = offset(0)?;
+        let index = offset(4)?;
         let lines = Some([offset(1)?, offset(2)?, offset(3)?]);
         Some(Table { bytes, width, text, names, index, records: index, lines })
     }
@@ -94,7 +95,8 @@ impl<'a> Table<'a> {
 
     /// The source files of a function's code. Inlined code has the file that it came from.
     pub fn files(&self, function: &Function<'_>) -> Option<Spans<&'a str>> {
-        let ([units, files, _], unit) = (self.lines?, self.number(function.fields + 28, 4)?);
+        let [units, files, _] = self.lines?;
+        let unit = self.number(function.fields + 28, 4)?;
         let name =
             |file: u32| self.string(files + self.number(units + 4 * (unit + u64::from(file)), 4)?);
         let spans = self.values(function, 16)?.into_iter();
@@ -111,7 +113,9 @@ impl<'a> Table<'a> {
         let offset = self.number(function.fields + field, 4).filter(|it| *it != 0)?;
         let mut rest = self.bytes.get((self.lines?[2] + offset) as usize..)?;
         let mut varint = || prost::encoding::decode_varint(&mut rest).ok();
-        let (mut spans, mut end, mut value) = (Vec::new(), function.addresses.start, u32::MAX);
+        let mut spans = Vec::new();
+        let mut end = function.addresses.start;
+        let mut value = u32::MAX;
         loop {
             let change = varint()? as u32;
             if change == 0 && !spans.is_empty() {

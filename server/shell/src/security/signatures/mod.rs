@@ -114,8 +114,8 @@ pub fn signer(flag: &str, lines: &mut Vec<LogLine>) -> Result<Option<Signer>, Si
         let path = flag.split(',').find_map(|part| part.strip_prefix(option)).unwrap_or_default();
         File { path: path.to_owned(), content: content.to_vec() }
     };
-    let (private, public) =
-        (file("priv-key=", &options.private_key), file("pub-key=", &options.public_key));
+    let private = file("priv-key=", &options.private_key);
+    let public = file("pub-key=", &options.public_key);
     let keys = Keys::new(&options.method, &private, &public).map_err(SignerError::Keys)?;
     Ok(Some(options.signer(Arc::new(keys))))
 }

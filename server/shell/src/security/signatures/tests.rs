@@ -82,8 +82,10 @@ fn hmac_matches_the_rfc_example() {
 /// The first error messages match etcd's.
 #[test]
 fn missing_invalid_and_mismatched_keys_are_rejected() {
-    let (key, other) = (generated(&PKCS_ECDSA_P256_SHA256), generated(&PKCS_ECDSA_P256_SHA256));
-    let (key, other) = (key.serialize_pem(), other.public_key_pem());
+    let key = generated(&PKCS_ECDSA_P256_SHA256);
+    let other = generated(&PKCS_ECDSA_P256_SHA256);
+    let key = key.serialize_pem();
+    let other = other.public_key_pem();
     for method in ["HS256", "RS256", "ES256", "EdDSA"] {
         assert_eq!(refused(method, "", ""), "auth: missing key data");
     }

@@ -23,7 +23,8 @@ fn v3_discovery_forms_a_cluster_and_rejects_extra_members() {
     // etcd's login times out after 2 s, which the default cost can exceed on a busy machine.
     registry.flags.push("--bcrypt-cost=4".to_owned());
     let mut member = registry.start(0, &detcd());
-    let (ca, endpoints) = (&certificates.authority, member.client_url());
+    let ca = &certificates.authority;
+    let endpoints = member.client_url();
     let tls = [
         format!("--cacert={ca}"),
         format!("--cert={}", certificates.certificate),

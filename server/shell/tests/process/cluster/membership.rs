@@ -38,7 +38,8 @@ fn story(program: &Path, ctl: &Path, cluster: &mut Cluster) -> Vec<(&'static str
         let (id, _) = line.and_then(|line| line.split_once(',')).expect(&list);
         u64::from_str_radix(id, 16).expect("an identity")
     };
-    let (own, mut story) = (id_of(&cluster.peer_url(0)), Vec::new());
+    let own = id_of(&cluster.peer_url(0));
+    let mut story = Vec::new();
     // Use a new address each time: within one second, the same one would get the removed ID.
     for (index, form) in (1..).zip(["simple", "json", "fields", "table"]) {
         let url = cluster.peer_url(index);

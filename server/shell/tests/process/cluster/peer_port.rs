@@ -23,7 +23,9 @@ pub fn answer(member: &Member, line: &str, cluster: &str, body: &str) -> Message
     let fields = format!("Content-Length: {}\r\n{}", body.len(), introduction(cluster));
     let request = format!("{line} HTTP/1.1\r\nConnection: close\r\n{fields}{body}");
     let mut stream = send(member.peer_port, request);
-    let (mut reader, mut input, mut byte) = (Reader::of_responses(), BytesMut::new(), [0]);
+    let mut reader = Reader::of_responses();
+    let mut input = BytesMut::new();
+    let mut byte = [0];
     loop {
         stream.read_exact(&mut byte).expect(line);
         input.extend(byte);

@@ -207,7 +207,8 @@ impl Trial {
     /// Waits until a member lists exactly the running ones as voters, and has every key.
     fn check(&mut self, index: usize) {
         let running = self.members.iter().zip(0..).filter_map(|(member, index)| {
-            let (peer, client) = (self.cluster.peer_url(index), member.as_ref()?.client_url());
+            let peer = self.cluster.peer_url(index);
+            let client = member.as_ref()?.client_url();
             Some(json!({ "name": NAMES[index], "peerURLs": [peer], "clientURLs": [client] }))
         });
         let expected: Vec<Value> = running.collect();
@@ -437,7 +438,8 @@ fn v2_data_is_never_dropped_unasked() {
         if !trial.release.starts_with("3.5") || trial.compat != "3.5" {
             return;
         }
-        let (etcd, v2) = (trial.etcd.clone(), ["--enable-v2"]);
+        let etcd = trial.etcd.clone();
+        let v2 = ["--enable-v2"];
         trial.found(&[0], &etcd, &v2);
         trial.v2("PUT", "/app/kept?value=v");
         trial.v2("PUT", "/brief?value=v&ttl=1");

@@ -116,7 +116,8 @@ impl Holder {
 
     /// Whether a request with this certificate gets a response on `port`.
     fn is_served(&self, port: u16) -> bool {
-        let (mut stream, mut answer) = (self.connect(port), [0; 8]);
+        let mut stream = self.connect(port);
+        let mut answer = [0; 8];
         let sent = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
         sent.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1"
     }
@@ -134,9 +135,11 @@ fn serve(scratch: &Scratch, root: &Holder, program: &Path, flags: &[&str]) -> Me
 
 #[test]
 fn a_burst_of_handshakes_does_not_hold_up_a_connected_client() {
-    let (scratch, root) = (Scratch::new("burst"), Holder::root());
+    let scratch = Scratch::new("burst");
+    let root = Holder::root();
     let mut member = serve(&scratch, &root, &detcd(), &[]);
-    let (holder, port) = (root.sign(3, &[HERE]), member.client_port);
+    let holder = root.sign(3, &[HERE]);
+    let port = member.client_port;
     let mut burst: Vec<_> = (0..400).map(|_| holder.connect(port)).collect();
     // Connections are accepted in order, so all are by the end of this handshake.
     let mut client = holder.connect(port);
@@ -162,7 +165,8 @@ fn a_burst_of_handshakes_does_not_hold_up_a_connected_client() {
 /// Unlike in TLS 1.3, the dialing end has the last read of the handshake, and nothing to answer.
 #[test]
 fn a_dialed_peer_gets_the_request_after_a_handshake_of_tls_1_2() {
-    let (scratch, root) = (Scratch::new("tls-1-2"), Holder::root());
+    let scratch = Scratch::new("tls-1-2");
+    let root = Holder::root();
     let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
     let listener = TcpListener::bind((HERE, 0)).expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
@@ -187,7 +191,8 @@ fn a_dialed_peer_gets_the_request_after_a_handshake_of_tls_1_2() {
 
 #[test]
 fn revoked_certificates_are_rejected() {
-    let (scratch, root) = (Scratch::new("revoked"), Holder::root());
+    let scratch = Scratch::new("revoked");
+    let root = Holder::root();
     let below = |serial| Holder::new(serial, None, Some(&root)).sign(9, &[HERE]);
     let callers = [root.sign(3, &[HERE]), root.sign(200, &[HERE]), below(5), below(6)];
     for program in both_servers() {
@@ -211,7 +216,8 @@ fn revoked_certificates_are_rejected() {
 
 #[test]
 fn peer_addresses_must_match_their_certificates() {
-    let (scratch, root) = (Scratch::new("addresses"), Holder::root());
+    let scratch = Scratch::new("addresses");
+    let root = Holder::root();
     // A wildcard name causes no forward lookup.
     let hosts: [&[&str]; 5] =
         [&[HERE], &[], &["127.0.0.9", "localhost"], &["127.0.0.9"], &["*.etcd.invalid"]];
@@ -238,7 +244,8 @@ fn peer_addresses_must_match_their_certificates() {
 
 #[test]
 fn only_allowed_names_are_accepted() {
-    let (scratch, root) = (Scratch::new("allowed"), Holder::root());
+    let scratch = Scratch::new("allowed");
+    let root = Holder::root();
     let callers = [root.sign(3, &[HERE]), root.sign(4, &[HERE, "app.test"])];
     let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
     let flags = ["--peer-cert-allowed-cn=number 3", "--client-cert-allowed-hostname=app.test"];
@@ -251,7 +258,8 @@ fn only_allowed_names_are_accepted() {
 
 #[test]
 fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart() {
-    let (scratch, [old, new]) = (Scratch::new("reload"), [Holder::root(), Holder::root()]);
+    let scratch = Scratch::new("reload");
+    let [old, new] = [Holder::root(), Holder::root()];
     // Clients of either CA that trust only the new one.
     let callers = [&old, &new].map(|root| {
         let mut caller = root.sign(3, &[]);
@@ -271,7 +279,8 @@ fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart()
 
 #[test]
 fn a_missing_revocation_list_shuts_clients_out_until_it_is_written() {
-    let (scratch, root) = (Scratch::new("late-list"), Holder::root());
+    let scratch = Scratch::new("late-list");
+    let root = Holder::root();
     for program in both_servers() {
         let list = scratch.path("list");
         let _ = std::fs::remove_file(&list);
@@ -295,7 +304,9 @@ fn is_served_plainly(port: u16) -> bool {
 
 #[test]
 fn a_client_port_serves_tls_and_plain_text() {
-    let (scratch, root, port) = (Scratch::new("both-schemes"), Holder::root(), free_port());
+    let scratch = Scratch::new("both-schemes");
+    let root = Holder::root();
+    let port = free_port();
     let mut stranger = Holder::root().sign(3, &[]);
     stranger.chain[1] = root.chain[0].clone();
     for program in both_servers() {
@@ -330,7 +341,9 @@ fn a_client_port_serves_tls_and_plain_text() {
 
 #[test]
 fn other_ports_serve_one_scheme_only() {
-    let (scratch, root, port) = (Scratch::new("one-scheme"), Holder::root(), free_port());
+    let scratch = Scratch::new("one-scheme");
+    let root = Holder::root();
+    let port = free_port();
     for program in both_servers() {
         for flag in ["peer", "metrics"] {
             let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
@@ -385,7 +398,8 @@ fn system_roots_are_used_without_a_trusted_ca_file() {
 
 #[test]
 fn a_dialed_member_must_have_an_allowed_name_too() {
-    let (scratch, root) = (Scratch::new("dialed"), Holder::root());
+    let scratch = Scratch::new("dialed");
+    let root = Holder::root();
     for program in both_servers() {
         let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &root.equip(&scratch));
         (0..2).for_each(|index| cluster.forget(index));
@@ -447,7 +461,8 @@ fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
 
 #[test]
 fn a_handshake_has_a_time_limit_and_a_session_a_clean_end() {
-    let (scratch, root) = (Scratch::new("handshake"), Holder::root());
+    let scratch = Scratch::new("handshake");
+    let root = Holder::root();
     let member = serve(&scratch, &root, &detcd(), &[]);
     let mut good = root.sign(3, &[]).connect(member.client_port);
     good.write_all(b"GET /version HTTP/1.0\r\n").expect("it is let in");
@@ -458,7 +473,8 @@ fn a_handshake_has_a_time_limit_and_a_session_a_clean_end() {
 
 #[test]
 fn a_client_hello_during_startup_is_answered() {
-    let (scratch, root) = (Scratch::new("early"), Holder::root());
+    let scratch = Scratch::new("early");
+    let root = Holder::root();
     serve(&scratch, &root, &detcd(), &[]).terminate();
     let database = File::open(scratch.path("n1/member/snap/db")).expect("it is there");
     database.lock().expect("nobody else has it");
@@ -497,7 +513,8 @@ impl Http2 {
                 self.received[&stream]
             );
             self.socket.write_all(&self.caller.take_output()).expect(text);
-            let (mut bytes, mut answers) = ([0; 1 << 14], Vec::new());
+            let mut bytes = [0; 1 << 14];
+            let mut answers = Vec::new();
             let size = self.socket.read(&mut bytes).expect(text);
             assert_ne!(size, 0, "{text}");
             self.caller.receive(&bytes[..size], &mut answers).expect(text);
@@ -525,7 +542,8 @@ impl Http2 {
 
 #[test]
 fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
-    let (scratch, root) = (Scratch::new("gateway-name"), Holder::root());
+    let scratch = Scratch::new("gateway-name");
+    let root = Holder::root();
     for program in both_servers() {
         let member = serve(&scratch, &root, &program, &["--client-cert-auth", "--bcrypt-cost=4"]);
         let named = root.sign(3, &[HERE]);
@@ -550,7 +568,8 @@ fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
 
 #[test]
 fn pages_and_the_gateway_are_served_over_http_2() {
-    let (scratch, root) = (Scratch::new("http2-pages"), Holder::root());
+    let scratch = Scratch::new("http2-pages");
+    let root = Holder::root();
     for program in both_servers() {
         let member = serve(&scratch, &root, &program, &["--enable-pprof"]);
         let socket = root.sign(3, &[HERE]).connect_with(member.client_port, vec![b"h2".into()]);

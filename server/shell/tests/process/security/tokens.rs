@@ -39,7 +39,8 @@ fn call(member: &Member, token: &str, path: &str, body: &str) -> String {
 
 fn signing(scratch: &Scratch, names: &[&str]) -> Cluster {
     let files = Certificates::new(scratch);
-    let (public, private) = (files.certificate, files.key);
+    let public = files.certificate;
+    let private = files.key;
     let flag = format!("--auth-token=jwt,pub-key={public},priv-key={private},sign-method=ES384");
     let mut cluster = Cluster::new(scratch, names);
     cluster.flags.push(flag);

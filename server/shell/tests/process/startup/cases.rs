@@ -49,7 +49,8 @@ impl Source {
     }
 
     pub fn case(self, settings: &[Setting]) -> Case {
-        let (mut case, pairs) = (Case::default(), settings.iter());
+        let mut case = Case::default();
+        let pairs = settings.iter();
         match self {
             Source::Flag => case.arguments = pairs.map(|(a, b)| format!("--{a}={b}")).collect(),
             Source::Variable => {
@@ -65,7 +66,8 @@ impl Source {
 }
 
 fn yaml(settings: &[Setting], indent: usize) -> String {
-    let (mut text, mut sections) = (String::new(), BTreeMap::<&str, Vec<Setting>>::new());
+    let mut text = String::new();
+    let mut sections = BTreeMap::<&str, Vec<Setting>>::new();
     for (path, value) in settings {
         match path.split_once('.') {
             Some((name, rest)) => {

@@ -53,7 +53,9 @@ pub struct Outcome {
 
 /// Runs `program` in an empty directory until it exits or reports that it is ready.
 pub fn start(program: &Path, case: &Case, scratch: &Scratch) -> Outcome {
-    let (directory, log, socket) = (scratch.path("run"), scratch.path("log"), scratch.path("init"));
+    let directory = scratch.path("run");
+    let log = scratch.path("log");
+    let socket = scratch.path("init");
     let _ = (fs::remove_dir_all(&directory), fs::remove_file(&socket));
     fs::create_dir(&directory).expect("there is room");
     let init = UnixDatagram::bind(&socket).expect("there is room");
@@ -122,7 +124,8 @@ fn ask(port: u16, request: &str) -> Option<String> {
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
         head.lines().any(|line| line == format!("Content-Length: {}", body.len()))
     };
-    let (mut answer, mut chunk) = (String::new(), vec![0; 1 << 16]);
+    let mut answer = String::new();
+    let mut chunk = vec![0; 1 << 16];
     while !is_whole(&answer)
         && let Ok(size @ 1..) = stream.read(&mut chunk)
     {

@@ -146,7 +146,8 @@ impl Cluster {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let ports = names.iter().map(|_| (free_port(), free_port())).collect();
         let directory = scratch.0.clone();
-        let (scheme, flags) = ("http", Vec::new());
+        let scheme = "http";
+        let flags = Vec::new();
         Cluster {
             directory,
             names,
@@ -395,7 +396,8 @@ impl Watch {
     pub fn of(command: &mut Command) -> Watch {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.expect("etcdctl starts");
-        let (lines, input) = (lines_of(&mut child), child.stdin.take().expect("it is piped"));
+        let lines = lines_of(&mut child);
+        let input = child.stdin.take().expect("it is piped");
         Watch { child, input, lines }
     }
 

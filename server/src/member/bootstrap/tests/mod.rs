@@ -64,7 +64,8 @@ fn members(list: impl Into<Vec<MemberInfo>>) -> Option<Result<PeerAnswer, PeerCa
 }
 
 fn version(cluster: &str) -> Option<Result<PeerAnswer, PeerCallError>> {
-    let (server, cluster) = ("3.6.14".to_owned(), cluster.to_owned());
+    let server = "3.6.14".to_owned();
+    let cluster = cluster.to_owned();
     Some(Ok(PeerAnswer::Version { server, cluster }))
 }
 

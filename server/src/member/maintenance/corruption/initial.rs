@@ -67,7 +67,8 @@ impl InitialCheck {
         match self.survey.next_url() {
             None => self.conclude(out),
             Some(url) => {
-                let (id, call) = (self.next_call(), self.survey.question());
+                let id = self.next_call();
+                let call = self.survey.question();
                 self.calls += 1;
                 self.survey.call_sent(id);
                 out.push(Output::PeerCall { id, url, call, timeout: self.timeout });

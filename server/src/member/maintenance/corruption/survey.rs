@@ -114,7 +114,8 @@ impl PeerPoll {
     pub(super) fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
         self.call = None;
         let (member, urls) = self.members.get(self.hashes.len()).expect("somebody was asked");
-        let (member, urls) = (*member, urls.clone());
+        let member = *member;
+        let urls = urls.clone();
         let error = match result {
             Ok(PeerAnswer::HashKv(response)) => {
                 self.hashes.push(PeerHash { member, urls, answer: Ok(*response) });

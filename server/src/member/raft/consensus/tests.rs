@@ -33,7 +33,8 @@ fn change(kind: raftpb::ConfChangeType, member: u64) -> raftpb::ConfChange {
 
 #[test]
 fn a_leader_sends_nothing_until_its_term_is_durable() {
-    let (mut leader, mut out) = (elected(), Outputs::new());
+    let mut leader = elected();
+    let mut out = Outputs::new();
     leader.pump(now(), &mut out);
     let mut later = Outputs::new();
     for output in out.drain() {

@@ -14,7 +14,8 @@ pub(super) fn check_origin(id: MemberId, origin: &Origin<'_>) -> Result<(), Fata
     if id.0 == raft::INVALID_ID {
         return Err(Fatal("cannot use none as id".to_owned()));
     }
-    let (base, commit) = (origin.snapshot.index, origin.hard_state.commit);
+    let base = origin.snapshot.index;
+    let commit = origin.hard_state.commit;
     let last = origin.entries.last().map_or(base, |entry| entry.index);
     if !(base..=last).contains(&commit) {
         return Err(Fatal(format!("{id} state.commit {commit} is out of range [{base}, {last}]")));

@@ -28,12 +28,14 @@ fn user_add(name: &str) -> Request {
 }
 
 fn grant_role(user: &str, role: &str) -> Request {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     auth(AuthRequest::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role }))
 }
 
 fn revoke_role(name: &str, role: &str) -> Request {
-    let (name, role) = (name.to_owned(), role.to_owned());
+    let name = name.to_owned();
+    let role = role.to_owned();
     auth(AuthRequest::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role }))
 }
 

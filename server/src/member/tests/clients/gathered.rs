@@ -12,7 +12,8 @@ use crate::proto::etcdserverpb as pb;
 /// kind and number of entries.
 fn sent(request: &Request, next: Vec<Input>) -> Vec<(MessageType, usize)> {
     let mut cluster = Cluster::ready(3);
-    let (follower, now) = ((cluster.leader().expect("elected") + 1) % 3, cluster.time());
+    let follower = (cluster.leader().expect("elected") + 1) % 3;
+    let now = cluster.time();
     let host = cluster.host_mut(follower);
     let outputs = host.step(now, (1_000..1_005).map(|id| asked(id, request)).chain(next));
     assert!(host.node.next_deadline() > now.monotonic, "nothing is left lying");
@@ -24,12 +25,14 @@ fn sent(request: &Request, next: Vec<Input>) -> Vec<(MessageType, usize)> {
 }
 
 fn asked(id: u64, request: &Request) -> Input {
-    let (request, options) = (Box::new(request.clone()), CallOptions::default());
+    let request = Box::new(request.clone());
+    let options = CallOptions::default();
     Input::Request { id: RequestId(id), request, options }
 }
 
 fn put(bytes: usize) -> Request {
-    let (key, value) = ("k".into(), vec![0; bytes].into());
+    let key = "k".into();
+    let value = vec![0; bytes].into();
     Request::Put(pb::PutRequest { key, value, ..pb::PutRequest::default() })
 }
 

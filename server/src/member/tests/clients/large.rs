@@ -37,7 +37,8 @@ fn filled(members: usize) -> Cluster {
     cluster.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { id: LEASE, ttl: 600 })).unwrap();
     for first in (0..KEYS).step_by(1_000) {
         let put = |number| {
-            let (key, value) = (format!("k{number:05}").into(), "v".into());
+            let key = format!("k{number:05}").into();
+            let value = "v".into();
             Op::RequestPut(pb::PutRequest { key, value, lease: LEASE, ..Default::default() })
         };
         cluster.ask(0, txn((first..first + 1_000).map(put))).unwrap();

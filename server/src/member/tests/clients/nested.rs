@@ -59,7 +59,8 @@ fn wrap(data: &mut VecDeque<u8>, others: &[u8], field: u8) {
 fn commit(cluster: &mut Cluster, data: Bytes) {
     let leader = cluster.leader().expect("elected");
     let id = |index| cluster.host(index).member().id().expect("running");
-    let (from, to) = (id((leader + 1) % 3), id(leader));
+    let from = id((leader + 1) % 3);
+    let to = id(leader);
     let message = RaftMessage(
         Message {
             msg_type: MessageType::MsgPropose,

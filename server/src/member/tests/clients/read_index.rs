@@ -13,7 +13,8 @@ use crate::proto::etcdserverpb as pb;
 
 fn step(cluster: &mut Cluster, leader: usize, message: &Message) -> Vec<Message> {
     let now = cluster.time();
-    let (from, message) = (MemberId(message.from), RaftMessage(Box::new(message.clone())));
+    let from = MemberId(message.from);
+    let message = RaftMessage(Box::new(message.clone()));
     let outputs = cluster.host_mut(leader).step(now, [Input::Raft { from, message }]);
     let sent = outputs.into_iter().filter_map(|output| match output {
         Output::Send { message, .. } => Some(*message.0),
@@ -32,7 +33,8 @@ fn to_leader(
     let leader = cluster.leader().expect("elected");
     let id = |index: usize| cluster.host(index % size).member().id().unwrap().0;
     let entries = vec![Entry { data: b"question".to_vec().into(), ..Entry::default() }].into();
-    let (from, to) = (id(leader + further), id(leader));
+    let from = id(leader + further);
+    let to = id(leader);
     (leader, Message { msg_type, from, to, entries, ..Message::default() })
 }
 
@@ -42,7 +44,8 @@ fn a_request_repeated_with_the_same_id_is_confirmed_separately() {
     let (leader, question) = to_leader(&cluster, 1, 5, MessageType::MsgReadIndex);
     let term = cluster.host(leader).member().raft_view().unwrap().term;
     let mut ask = || step(&mut cluster, leader, &question).swap_remove(0).context;
-    let (first, second) = (ask(), ask());
+    let first = ask();
+    let second = ask();
     assert_ne!(first, second);
     for context in [first, second] {
         let answers = [2, 3].into_iter().flat_map(|further| {
@@ -85,7 +88,8 @@ fn read_times(thrifty_reads: bool, further: usize) -> [u128; 3] {
     let leader = cluster.leader().expect("elected");
     let read = |cluster: &mut Cluster| {
         let range = Request::Range(pb::RangeRequest { key: "k".into(), ..Default::default() });
-        let (began, id) = (cluster.now, cluster.request(leader, range));
+        let began = cluster.now;
+        let id = cluster.request(leader, range);
         while !cluster.replies.contains_key(&id) {
             cluster.run(Duration::from_millis(1));
         }

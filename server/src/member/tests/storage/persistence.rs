@@ -66,7 +66,8 @@ fn lease(id: i64, ttl: i64) -> Request {
 }
 
 fn leased(key: &'static str, lease: i64) -> Request {
-    let (key, value) = (key.into(), "v".into());
+    let key = key.into();
+    let value = "v".into();
     Request::Put(pb::PutRequest { key, value, lease, ..pb::PutRequest::default() })
 }
 

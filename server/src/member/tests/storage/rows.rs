@@ -37,12 +37,14 @@ fn members(image: &DatabaseImage) -> (MemberInfo, MemberInfo) {
 }
 
 fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> Request {
-    let (key, value) = (key.into(), value.into());
+    let key = key.into();
+    let value = value.into();
     Request::Put(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 
 fn delete(key: &'static str, range_end: &'static str) -> pb::DeleteRangeRequest {
-    let (key, range_end) = (key.into(), range_end.into());
+    let key = key.into();
+    let range_end = range_end.into();
     pb::DeleteRangeRequest { key, range_end, ..Default::default() }
 }
 

@@ -209,7 +209,8 @@ fn tell(output: Output) -> String {
         let of = |event: &crate::proto::mvccpb::Event| {
             event.kv.as_ref().expect("an event has a key").mod_revision
         };
-        let (first, last) = (&response.events[0], &response.events[response.events.len() - 1]);
+        let first = &response.events[0];
+        let last = &response.events[response.events.len() - 1];
         let count = response.events.len();
         write!(line, " {count} events {}..{}", of(first), of(last)).expect("strings grow");
         return line;
@@ -223,7 +224,8 @@ fn tell(output: Output) -> String {
         };
         match event.r#type() {
             EventType::Put => {
-                let (version, created) = (kv.version, kv.create_revision);
+                let version = kv.version;
+                let created = kv.create_revision;
                 let now = value(&kv.value);
                 write!(line, " {key}={now}@{}/{version}/{created}", kv.mod_revision)
             }
@@ -235,7 +237,8 @@ fn tell(output: Output) -> String {
         }
         .expect("strings grow");
         if let Some(previous) = &event.prev_kv {
-            let (then, at) = (value(&previous.value), previous.mod_revision);
+            let then = value(&previous.value);
+            let at = previous.mod_revision;
             write!(line, "(was {then}@{at})").expect("strings grow");
         }
     }

@@ -158,7 +158,8 @@ impl<H: Written> Run<H> {
     }
 
     fn compact(&mut self) {
-        let (from, to) = (self.tape.compact_revision().max(0), self.tape.revision());
+        let from = self.tape.compact_revision().max(0);
+        let to = self.tape.revision();
         if from < to {
             let back = self.below(60) as i64;
             let revision = (to - back).max(from + 1);
@@ -198,13 +199,15 @@ impl<H: Written> Run<H> {
         let Some(id) = self.some_stream() else {
             return;
         };
-        let (now, back) = (self.tape.revision(), self.below(40) as i64);
+        let now = self.tape.revision();
+        let back = self.below(40) as i64;
         let start_revision = match self.below(5) {
             0 | 1 => 0,
             2 | 3 => (now - back).max(1),
             _ => now + back,
         };
-        let (key, end) = (self.key(), self.key());
+        let key = self.key();
+        let end = self.key();
         let range_end = match self.below(4) {
             0 => Bytes::new(),
             1 => Bytes::from_static(&[0]),
@@ -358,7 +361,8 @@ impl Listener {
                     start => start,
                 };
                 let cursor = tape.all.partition_point(|change| change.revision().main < start);
-                let (known, is_fragmented) = (start - 1, false);
+                let known = start - 1;
+                let is_fragmented = false;
                 let client = Client { request, range, start, cursor, known, is_fragmented };
                 assert!(self.watchers.insert(id, client).is_none(), "an id is used twice");
             }
@@ -452,7 +456,8 @@ impl Client {
 }
 
 fn check<H: Written>(seeds: std::ops::Range<u64>) {
-    let (mut events, mut cancelled) = (0, 0);
+    let mut events = 0;
+    let mut cancelled = 0;
     for seed in seeds.clone() {
         let mut run: Run<H> = Run::new(seed);
         for _ in 0..800 {

@@ -48,7 +48,8 @@ impl Fixture {
     }
 
     fn put(&mut self, key: &str) {
-        let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), Bytes::from_static(b"v"));
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        let value = Bytes::from_static(b"v");
         self.tape.write(&[Write::Put(key, value)]);
     }
 
@@ -105,7 +106,8 @@ fn ten_thousand_watchers_recover_from_a_snapshot_in_bounded_slices() {
     }
     stage.hub.on_snapshot_installed(&stage.tape, stage.now);
     assert_eq!(stage.hub.counts().unsynced, 10_000);
-    let (mut events, mut ticks) = (0, 0);
+    let mut events = 0;
+    let mut ticks = 0;
     while stage.hub.counts().unsynced > 0 {
         let spent = stage.tick(5_000);
         assert!(spent <= 5_000 + 512 + 2, "a slice spent {spent}");

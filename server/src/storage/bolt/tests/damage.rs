@@ -462,7 +462,8 @@ fn truncating_an_open_file_causes_no_panic() {
 
 #[test]
 fn a_page_that_gains_a_second_reference_while_the_file_is_open_fails_a_commit() {
-    let (image, disk) = (Image::new(), MemoryDisk::new());
+    let image = Image::new();
+    let disk = MemoryDisk::new();
     disk.put(PATH, image.bytes.clone());
     let mut bolt = Bolt::open(Arc::new(disk.clone()), PATH, SMALL).unwrap();
     let at = image.element(image.branch, 0) + 8;

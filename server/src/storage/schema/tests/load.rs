@@ -57,7 +57,8 @@ impl Written {
     }
 
     fn delete(&mut self) {
-        let (key, range_end) = (self.key(), self.key());
+        let key = self.key();
+        let range_end = self.key();
         let request = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         self.store.delete_range(&request, &mut self.lessor).unwrap();
     }
@@ -151,7 +152,8 @@ fn check_equal(written: &Written, context: &str) {
         assert_eq!(lessor.keys(id), written.lessor.keys(id), "{context}, lease {id}");
         assert_eq!(lessor.stored(id), written.lessor.stored(id), "{context}, lease {id}");
     }
-    let (ours, theirs) = (store.view(), written.store.view());
+    let ours = store.view();
+    let theirs = written.store.view();
     // The original caches the hashes of its finished compactions; a loaded store recomputes them.
     let remembered: Vec<i64> =
         written.store.compaction_hashes().iter().map(|hash| hash.revision).collect();
@@ -168,7 +170,8 @@ fn check_equal(written: &Written, context: &str) {
             assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision), "{context}, {revision}");
         }
         if revision > store.compact_revision() {
-            let (ours, theirs) = (events(&store, revision), events(&written.store, revision));
+            let ours = events(&store, revision);
+            let theirs = events(&written.store, revision);
             let describe = |changes: &[Change]| -> Vec<_> {
                 changes.iter().map(|c| (c.revision(), c.is_delete(), c.kv())).collect()
             };

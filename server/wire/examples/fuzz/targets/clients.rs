@@ -24,7 +24,8 @@ const LIMITS: Limits = Limits { streams: 3, header_bytes: 1000 };
 
 /// A connection's events, output and final state after receiving `bytes` in chunks.
 fn events_of(bytes: &[u8], chunk_bytes: usize) -> (Vec<Event>, Vec<u8>, bool) {
-    let (mut connection, mut input) = (Connection::new(LIMITS), BytesMut::new());
+    let mut connection = Connection::new(LIMITS);
+    let mut input = BytesMut::new();
     let mut events = Vec::new();
     for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
@@ -44,7 +45,8 @@ pub fn http2(bytes: &[u8]) {
 
 /// Replays the input with interleaved responses, which flow control may block.
 fn answer(bytes: &[u8]) {
-    let (mut connection, mut input) = (Connection::new(LIMITS), BytesMut::new());
+    let mut connection = Connection::new(LIMITS);
+    let mut input = BytesMut::new();
     let mut events = Vec::new();
     for part in bytes.chunks(30) {
         input.extend_from_slice(part);
@@ -81,7 +83,9 @@ pub fn client(bytes: &[u8]) {
 
 /// The member's inputs, the output to the client, and whether the connection ended.
 fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
-    let (compat, message_bytes, streams) = (CompatVersion::V3_6, 1000, 3);
+    let compat = CompatVersion::V3_6;
+    let message_bytes = 1000;
+    let streams = 3;
     let has_traces = true;
     let grpc = GrpcSettings {
         compat,
@@ -101,7 +105,8 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
         defect: Default::default(),
     };
     let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
-    let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut inputs = Vec::new();
     for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         connection.receive(&mut input, Monotonic::ZERO, &mut inputs);
@@ -123,7 +128,8 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
 /// Responses to our own calls, such as those of a trace collector.
 pub fn channel(bytes: &[u8]) {
     let [all, others @ ..] = chunk_sizes(bytes).map(|chunk_bytes| {
-        let (mut channel, mut events) = (Channel::new(1000), Vec::new());
+        let mut channel = Channel::new(1000);
+        let mut events = Vec::new();
         for _ in 0..2 {
             let stream = channel.call("/a/b", Vec::new());
             channel.send(stream, &[0; 40_000], true);

@@ -23,7 +23,8 @@ fn messages(
     bytes: &[u8],
     chunk_bytes: usize,
 ) -> (Vec<Message>, Option<Malformed>) {
-    let (mut input, mut messages) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut messages = Vec::new();
     for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         loop {
@@ -105,7 +106,8 @@ pub fn peer(bytes: &[u8]) {
 /// The messages of a stream, and how it ended.
 fn read(kind: Stream, bytes: &[u8], chunk_bytes: usize) -> (Vec<RaftMessage>, Option<String>) {
     let mut reader = StreamReader::new(kind, MemberId(1), MemberId(2));
-    let (mut input, mut messages) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut messages = Vec::new();
     for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         loop {
@@ -137,7 +139,8 @@ pub fn stream(bytes: &[u8]) {
         let messages = expected.0.into_iter();
         let messages = messages.filter(|message| kind == Stream::Message || is_plain(message));
         let messages: Vec<RaftMessage> = messages.collect();
-        let (mut writer, mut out) = (StreamWriter::new(kind), Vec::new());
+        let mut writer = StreamWriter::new(kind);
+        let mut out = Vec::new();
         messages.iter().for_each(|message| writer.write(message, &mut out));
         assert_eq!(read(kind, &out, out.len().max(1)), (messages, None));
     }
@@ -175,7 +178,8 @@ fn calls() -> [PeerCall; 7] {
 }
 
 fn member() -> MemberInfo {
-    let (name, peer_urls) = ("é".to_owned(), vec!["http://a:1".to_owned()]);
+    let name = "é".to_owned();
+    let peer_urls = vec!["http://a:1".to_owned()];
     MemberInfo { id: MemberId(u64::MAX), name, peer_urls, ..Default::default() }
 }
 
@@ -274,7 +278,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
 pub fn streams() -> Vec<Vec<u8>> {
     let messages = [append(3, 7, 2), append(3, 9, 1), append(3, 10, 0), append(4, 10, 1)];
     let stream = |kind| {
-        let (mut writer, mut out) = (StreamWriter::new(kind), Vec::new());
+        let mut writer = StreamWriter::new(kind);
+        let mut out = Vec::new();
         for message in &messages {
             writer.write(message, &mut out);
             writer.keep_alive(&mut out);

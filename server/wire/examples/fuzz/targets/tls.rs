@@ -59,7 +59,8 @@ fn pair(flags: &Settings) -> [Session; 2] {
 
 /// Completes the handshake and sends data both ways. Returns the bytes that each end sent.
 fn converse(ends: &mut [Session; 2]) -> [Vec<u8>; 2] {
-    let (mut sent, mut received) = ([Vec::new(), Vec::new()], BytesMut::new());
+    let mut sent = [Vec::new(), Vec::new()];
+    let mut received = BytesMut::new();
     for from in [0, 1].repeat(3) {
         let start = sent[from].len();
         ends[from].encrypt(b"word", &mut sent[from]).expect("it is open");
@@ -81,7 +82,8 @@ pub fn records(bytes: &[u8]) {
         converse(&mut established);
         for (ends, chunk) in [(pair(flags), usize::MAX), (pair(flags), 7), (established, 100)] {
             for mut end in ends {
-                let (was_handshaking, mut received) = (end.is_handshaking(), BytesMut::new());
+                let was_handshaking = end.is_handshaking();
+                let mut received = BytesMut::new();
                 drop(bytes.chunks(chunk).try_for_each(|part| end.decrypt(part, &mut received)));
                 let taken = end.encrypt(b"secret", &mut Vec::new()).unwrap_or_default();
                 assert!(received.is_empty());

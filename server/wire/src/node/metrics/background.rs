@@ -64,7 +64,8 @@ impl Background {
         match output {
             Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {
                 let last = self.heartbeats.insert(*to, now).unwrap_or(now);
-                let (took, expected) = (now.since(last), 2 * self.heartbeat_interval);
+                let took = now.since(last);
+                let expected = 2 * self.heartbeat_interval;
                 if took > expected {
                     self.late_heartbeats += 1;
                     let line = LogLine::new(Level::Warn, LATE_HEARTBEAT)

@@ -358,13 +358,14 @@ impl Metrics {
         let rows = all.map(|(&(endpoint, check, is_ok), &count)| {
             ([check, if is_ok { "success" } else { "error" }, endpoint], count)
         });
-        let (help, labels) = ("Checks run, by result.", ["name", "status", "type"]);
+        let help = "Checks run, by result.";
+        let labels = ["name", "status", "type"];
         page.table("etcd_server_healthchecks_total", "counter", help, labels, rows);
     }
 
     fn calls(&self, page: &mut Page) {
-        let (received, sent) =
-            (self.messages.by_path(|it| it.received), self.messages.by_path(|it| it.sent));
+        let received = self.messages.by_path(|it| it.received);
+        let sent = self.messages.by_path(|it| it.sent);
         for (name, help, counts) in [
             ("grpc_server_msg_received_total", "Messages from clients.", received),
             ("grpc_server_msg_sent_total", "Messages to clients.", sent),
@@ -415,7 +416,8 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
         });
     let labels = ["alarm_type", "server_id"];
     page.table("etcd_debugging_server_alarms", "gauge", "Active alarms.", labels, rows);
-    let (peers, labels) = (member.peer_activity(), ["Local", "Remote"]);
+    let peers = member.peer_activity();
+    let labels = ["Local", "Remote"];
     let rows = peers.iter().map(|&(id, is_active, _)| ([own, id], u64::from(is_active)));
     page.table("etcd_network_active_peers", "gauge", "1 while connected.", labels, rows);
     let rows = peers.iter().map(|&(id, _, lost)| ([own, id], lost));
@@ -427,8 +429,8 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
 }
 
 fn traffic(page: &mut Page, peers: &BTreeMap<MemberId, Traffic>) {
-    let (sent, received) =
-        ("etcd_network_peer_sent_bytes_total", "etcd_network_peer_received_bytes_total");
+    let sent = "etcd_network_peer_sent_bytes_total";
+    let received = "etcd_network_peer_received_bytes_total";
     page.family(sent, "counter", "Bytes to a peer.");
     for (peer, traffic) in peers {
         page.line(sent, &[("To", &peer.to_string())], traffic.sent_bytes);
@@ -461,7 +463,8 @@ mod tests {
 
     #[test]
     fn calls_are_labeled_by_method_and_code() {
-        let (mut metrics, mut page) = (Metrics::default(), Page::default());
+        let mut metrics = Metrics::default();
+        let mut page = Page::default();
         metrics.handled(("/etcdserverpb.Watch/Watch", Code::Unavailable), 1);
         metrics.calls(&mut page);
         let line = concat!(

@@ -107,7 +107,8 @@ impl Requests {
         let rows = self.by_version.iter().flat_map(|(version, &[unary, stream])| {
             [([version.as_str(), "stream"], stream), ([version.as_str(), "unary"], unary)]
         });
-        let (name, labels) = ("etcd_server_client_requests_total", ["client_api_version", "type"]);
+        let name = "etcd_server_client_requests_total";
+        let labels = ["client_api_version", "type"];
         page.table(name, "counter", "Calls begun.", labels, rows.filter(|row| row.1 > 0));
         let name = "etcd_server_learner_promote_successes";
         page.described(name, "counter", "Learners promoted as the leader.", self.promoted);

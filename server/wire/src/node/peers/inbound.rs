@@ -176,7 +176,8 @@ impl PeerConnections {
         let cluster = header.cluster.to_string();
         let fields = [("X-Server-Version", &*header.version), ("X-Etcd-Cluster-Id", &cluster)];
         h1::chunked_response(&mut connection.output, 200, &fields);
-        let (writer, last_write) = (StreamWriter::new(kind), context.now.monotonic);
+        let writer = StreamWriter::new(kind);
+        let last_write = context.now.monotonic;
         let unsent = Unsent::begin(connection.output.len());
         connection.role = Role::Writer { to: from, writer, unsent, last_write };
         self.touched.insert(number);

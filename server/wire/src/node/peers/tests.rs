@@ -36,7 +36,8 @@ impl Side {
         &mut self,
         act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
     ) -> (Vec<Input>, Vec<NodeAction>) {
-        let (mut inputs, mut actions) = (Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut actions = Vec::new();
         let wall = Wall::from_unix_nanos(self.now_ns.get() as i64);
         let peer_header = &|to| {
             Some(PeerHeader {
@@ -172,7 +173,8 @@ fn a_congested_stream_queues_a_repeated_probe_once() {
     use detcd::{driver::peers::Stream, proto::raftpb};
     let mut side = Side::new();
     let stream = side.send_snapshot();
-    let (writer, unsent) = (StreamWriter::new(Stream::Message), Unsent::begin(0));
+    let writer = StreamWriter::new(Stream::Message);
+    let unsent = Unsent::begin(0);
     let connection = side.connections.connections.get_mut(&stream).expect("it is open");
     connection.role = Role::Writer { to: PEER, writer, unsent, last_write: Monotonic::ZERO };
     connection.output.clear();
@@ -180,7 +182,8 @@ fn a_congested_stream_queues_a_repeated_probe_once() {
     let mut probe = |term, is_drained| {
         let data = Some(vec![0; 1 << 20].into());
         let entries = vec![raftpb::Entry { index: Some(8), data, ..Default::default() }];
-        let (r#type, term) = (Some(raftpb::MessageType::MsgApp as i32), Some(term));
+        let r#type = Some(raftpb::MessageType::MsgApp as i32);
+        let term = Some(term);
         let probe = raftpb::Message { r#type, term, index: Some(7), entries, ..Default::default() };
         let probe = RaftMessage::from_raftpb(probe).expect("it is one");
         if is_drained {

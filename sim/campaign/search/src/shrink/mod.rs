@@ -136,7 +136,8 @@ pub fn shrink(
 ) -> Shrunk {
     let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
     let lines = Lines::of(script, vocabulary, &needed.unwrap_or_default());
-    let (seed, (tried, rejected)) = (record.seed, Default::default());
+    let seed = record.seed;
+    let (tried, rejected) = Default::default();
     let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried, rejected };
     shrinker.drop_the_rest();
     shrinker.leave_out_parts();
@@ -256,7 +257,9 @@ impl Shrinker<'_> {
         effort: Effort,
         operations_max: u64,
     ) -> Option<usize> {
-        let (mut attempts, mut owners, length) = (Vec::new(), Vec::new(), self.lines.len());
+        let mut attempts = Vec::new();
+        let mut owners = Vec::new();
+        let length = self.lines.len();
         let edits = Vec::from_iter(some.iter().map(|(_, lines)| lines.edit_of(&self.lines)));
         let all = self.seeds(effort);
         for (owner, (_, lines)) in some.iter().enumerate() {
@@ -456,7 +459,9 @@ impl Shrinker<'_> {
         if requested.len() > REQUESTS_MAX {
             return;
         }
-        let (lines, seed, record) = (self.lines.clone(), self.seed, self.record.clone());
+        let lines = self.lines.clone();
+        let seed = self.seed;
+        let record = self.record.clone();
         let written = self.lines.without_lines(&workloads).with_before("run", &requested);
         if self.attempt([written], Effort::Full, u64::MAX).is_none() {
             return;
@@ -477,7 +482,8 @@ impl Shrinker<'_> {
 
 /// The lines of source at which threads stalled before a run's finding, the last to end first.
 fn latest_places(record: &RunRecord) -> Vec<String> {
-    let (found, mut seen) = (record.primary().map_or(Time::NEVER, |it| it.at), BTreeSet::new());
+    let found = record.primary().map_or(Time::NEVER, |it| it.at);
+    let mut seen = BTreeSet::new();
     let mut stalls = Vec::from_iter(record.evidence.stalls.iter().filter(|it| it.at <= found));
     stalls.sort_by_key(|it| it.until);
     stalls

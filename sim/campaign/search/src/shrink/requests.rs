@@ -105,7 +105,9 @@ fn put(put: &Put) -> Option<Request> {
     let value = text(&put.value)?;
     let is_given = !put.ignore_value && !put.ignore_lease;
     is_given.then_some(())?;
-    let (key, lease, prev_kv) = (text(&put.key)?, put.lease, put.prev_kv);
+    let key = text(&put.key)?;
+    let lease = put.lease;
+    let prev_kv = put.prev_kv;
     Some(Request::Put { key, value, size: 0, lease, prev_kv })
 }
 
@@ -129,7 +131,8 @@ fn compare(compare: &detsim_record::Compare) -> Option<Compare> {
         Operator::Greater => ">",
     };
     compare.range_end.is_empty().then_some(())?;
-    let (field, operator) = (field.to_owned(), operator.to_owned());
+    let field = field.to_owned();
+    let operator = operator.to_owned();
     Some(Compare { field, key: text(&compare.key)?, operator, operand })
 }
 

@@ -27,7 +27,8 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let Some(at) = stopped_at(plan).filter(|at| *at < statements.len()) else {
         return (0..statements.len()).collect();
     };
-    let (earlier, unmet) = (&statements[..at], statements[at]);
+    let earlier = &statements[..at];
+    let unmet = statements[at];
     let grants = |it: &&Statement| matches!(request(it), Some(Request::LeaseGrant { .. }));
     let has_leases = earlier.iter().any(grants);
     let is_needed = |it: &Statement| match it {

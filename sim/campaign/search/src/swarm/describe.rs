@@ -29,7 +29,9 @@ pub fn story(
     nemeses: &[Named],
     faults: Duration,
 ) -> String {
-    let (load, under, size) = (listed(workloads), listed(nemeses), members(size));
+    let load = listed(workloads);
+    let under = listed(nemeses);
+    let size = members(size);
     let lasts = show_duration(faults);
     let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
     let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
@@ -49,7 +51,8 @@ pub fn features(
     let mut features = vec![members(size)];
     features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
     features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
-    let (election, timeout) = (timing.election_ms, timing.timeout_ms);
+    let election = timing.election_ms;
+    let timeout = timing.timeout_ms;
     features.push(format!("election-timeout {election}ms"));
     features.push(format!("client-timeout {timeout}ms"));
     features.extend((phases > 1).then(|| "two spells of faults".to_owned()));

@@ -85,7 +85,8 @@ impl Origin {
         let at = self.transition.at.since(Time(1));
         let crash = Action::KillAt(vec![Target::Name(self.member.clone())], Some(crash_point));
         let until = Settings(vec![("until".to_owned(), Value::Duration(at + HORIZON))]);
-        let (mut script, (line, began)) = (self.drawn.script.clone(), self.phase);
+        let mut script = self.drawn.script.clone();
+        let (line, began) = self.phase;
         let statement = Some(Statement::At(at - began.since(Time::ZERO), crash));
         script.lines.insert(line, Line { statement, ..Line::default() });
         let script = (script.before_cluster(Statement::Option(until)))
@@ -141,7 +142,8 @@ impl<S: Iterator<Item = u64>> Explorer<S> {
     /// Spends `share_per_10k` of the CPU time on branches, which must be less than all of it.
     pub fn new(seeds: S, swarm: Swarm, share_per_10k: u32) -> Explorer<S> {
         assert!(share_per_10k < 10_000, "the seeds would never end");
-        let (seeds, kinds) = (seeds.peekable(), BTreeMap::new());
+        let seeds = seeds.peekable();
+        let kinds = BTreeMap::new();
         Explorer { seeds, swarm, share_per_10k, kinds, branches: 0, cpu_ns: 0, spent_ns: 0 }
     }
 
@@ -233,7 +235,8 @@ mod tests {
         run.history.members.push(MemberName("n1".to_owned()));
         run.internals.ready.push(Ready { at: Time(1), member: MemberIndex(0) });
         for (nth, name) in (1..).zip(names) {
-            let (at, name) = (Time(nth * 100_000_000), (*name).to_owned());
+            let at = Time(nth * 100_000_000);
+            let name = (*name).to_owned();
             run.internals.transitions.push(DiskTransition {
                 at,
                 member: MemberIndex(0),

@@ -240,7 +240,8 @@ impl Swarm {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
         let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
         let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
-        let (key, value) = (ANCHOR.to_owned(), "stays".to_owned());
+        let key = ANCHOR.to_owned();
+        let value = "stays".to_owned();
         let request = Request::Put { key, value, size: 0, lease: 0, prev_kv: false };
         let put = Operation { request, via: None, timeout: None, expect: Vec::new() };
         (is_avoided && compares).then_some(Statement::Operation(put))

@@ -36,7 +36,8 @@ pub struct Turn<'a> {
 impl<'a> Turn<'a> {
     /// A seed's turn with a profile that gets every seed.
     pub fn alone(profile: &'a SwarmProfile, seed: u64) -> Turn<'a> {
-        let (series, nth) = (seed.wrapping_sub(1) / OWN_SERIES, seed.wrapping_sub(1) % OWN_SERIES);
+        let series = seed.wrapping_sub(1) / OWN_SERIES;
+        let nth = seed.wrapping_sub(1) % OWN_SERIES;
         let size = Streams::new(seed).stream("swarm/size").below(profile.sizes.len() as u64);
         Turn { profile, series, nth: nth as u32, size: size as usize }
     }
@@ -92,7 +93,8 @@ impl Catalog {
 
 /// The lineup of a seed.
 pub fn of(seed: u64, scale: &Scale) -> Lineup<'_> {
-    let (series, nth) = (seed.wrapping_sub(1) / SERIES, seed.wrapping_sub(1) % SERIES);
+    let series = seed.wrapping_sub(1) / SERIES;
+    let nth = seed.wrapping_sub(1) % SERIES;
     let mut pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
     (0..nth).for_each(|row| _ = next(scale, &mut pairs, series, row));
     next(scale, &mut pairs, series, nth)
@@ -101,15 +103,18 @@ pub fn of(seed: u64, scale: &Scale) -> Lineup<'_> {
 fn next<'a>(scale: &'a Scale, pairs: &mut Pairs, series: u64, row: u64) -> Lineup<'a> {
     let Catalog { profiles, rotation, compatible } = &*scale.catalog;
     // Numbers beyond the profiles stand for the lack of each part, and then for the sizes.
-    let (no_part, sizes) = (profiles.len(), profiles.len() + LATER.len());
+    let no_part = profiles.len();
+    let sizes = profiles.len() + LATER.len();
     pairs.next_row();
     let turn = |pairs: &Pairs, index: usize| {
-        let (profile, nth) = (&profiles[index], pairs.count(index) - 1);
+        let profile = &profiles[index];
+        let nth = pairs.count(index) - 1;
         // The offset keeps the size from following a choice with as many alternatives.
         let size = (nth + nth / 4) as usize % profile.sizes.len();
         Turn { profile, series, nth, size }
     };
-    let (mut lineup, mut open) = (Lineup::default(), u128::MAX);
+    let mut lineup = Lineup::default();
+    let mut open = u128::MAX;
     let first = Vec::from_iter(rotation[row as usize % ROTATION].iter().map(|it| (*it, 1)));
     if first.is_empty() {
         let all = scale.sizes.iter().map(|(turns, size)| (sizes + size, *turns));

@@ -208,7 +208,8 @@ impl Swarm {
         profiles: &[&SwarmProfile],
         mut given: ProfileLines,
     ) -> Drawn {
-        let (timing, size) = (Timing::draw(streams, self.scale, &given.flags), given.members.len());
+        let timing = Timing::draw(streams, self.scale, &given.flags);
+        let size = given.members.len();
         let has_parts = profiles.iter().any(|it| it.part.is_some());
         let (faults, phases) = match given.faults {
             _ if has_parts => (self.faults.max(given.faults.unwrap_or_default()), 1),
@@ -351,13 +352,11 @@ impl Swarm {
             without.contains(&entry.name)
                 || entry.name == "reconfigure" && has_old_flags(&given.flags)
         };
-        let (all, path) = (
-            VOCABULARY
-                .nemeses
-                .iter()
-                .filter(|it| !is_left_out(it) && !it.needs.contains(&Capability::Apps)),
-            "swarm/nemesis",
-        );
+        let all = VOCABULARY
+            .nemeses
+            .iter()
+            .filter(|it| !is_left_out(it) && !it.needs.contains(&Capability::Apps));
+        let path = "swarm/nemesis";
         let count = beside(&given.nemeses, &NEMESES, "nemeses");
         let fit = |nemesis| self.fit_stage(nemesis, stage);
         let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
@@ -446,7 +445,8 @@ impl Swarm {
     /// Randomly drawn flags that the servers take, overridden by the profile's.
     fn flags(&self, streams: &Streams, timing: &Timing, given: &ProfileLines) -> Vec<Flag> {
         let needs_newest = given.workloads.iter().any(|it| it.settings.has("streams"));
-        let (all, given) = (FLAGS.iter().chain(self.scale.more_flags), &given.flags);
+        let all = FLAGS.iter().chain(self.scale.more_flags);
+        let given = &given.flags;
         let all = all.filter(|it| !needs_newest || it.0 != "compat-version");
         let drawn = all.filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
@@ -544,7 +544,8 @@ fn start_again(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statem
 fn read_all() -> [Statement; 2] {
     let local = vec![("serializable".to_owned(), Value::Switch)];
     [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {
-        let (key, extent) = ("\0".to_owned(), Extent::To("\0".to_owned()));
+        let key = "\0".to_owned();
+        let extent = Extent::To("\0".to_owned());
         let request = Request::Get { key, extent, how: Settings(how) };
         Statement::Operation(Operation { request, via, timeout: None, expect: vec![Answer::Any] })
     })

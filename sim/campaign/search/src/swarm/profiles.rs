@@ -164,7 +164,8 @@ impl SwarmProfile {
         vocabulary: Vocabulary,
     ) -> Result<SwarmProfile, Vec<SyntaxError>> {
         let (line, settings) = template.profile().ok_or_else(|| invalid(file, 1, NO_PROFILE))?;
-        let (settings, without) = (settings.to_owned(), Vec::new());
+        let settings = settings.to_owned();
+        let without = Vec::new();
         let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
         let mut profile = SwarmProfile {
             name: name.replace('-', " "),
@@ -410,7 +411,8 @@ fn validate(
     part: Option<Part>,
     vocabulary: Vocabulary,
 ) -> Result<ProfileLines, Vec<SyntaxError>> {
-    let (mut given, mut first_act) = (ProfileLines::default(), None);
+    let mut given = ProfileLines::default();
+    let mut first_act = None;
     for (line, statement) in sample.statements() {
         let what = match statement {
             Statement::Seed(_) | Statement::From(_) => {

@@ -92,7 +92,9 @@ impl Archive {
             return Err("the bundle lists files in format 1, and needs an older detsim".to_owned());
         }
         let manifest: Manifest = serde_json::from_value(manifest).map_err(invalid)?;
-        let (plan, record, mut files) = (text(PLAN)?, text(RECORD)?, BTreeMap::new());
+        let plan = text(PLAN)?;
+        let record = text(RECORD)?;
+        let mut files = BTreeMap::new();
         for (name, bytes) in entries {
             let sum = sha256(&bytes);
             if name != format!("files/{sum}") {
@@ -113,7 +115,8 @@ fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
     let mut entries = BTreeMap::new();
     for entry in tar.entries()? {
-        let (mut entry, mut bytes) = (entry?, Vec::new());
+        let mut entry = entry?;
+        let mut bytes = Vec::new();
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if entry.header().entry_type().is_file() {
             entry.read_to_end(&mut bytes)?;

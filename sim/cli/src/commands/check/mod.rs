@@ -184,7 +184,8 @@ fn verdict(
     conventions: &[Convention],
 ) -> (RunRecord, Option<String>) {
     let Part { of, evidence } = part;
-    let (mut reason, mut note) = ("a checker reached its search limit".to_owned(), None);
+    let mut reason = "a checker reached its search limit".to_owned();
+    let mut note = None;
     let (history, internals, checks, source) = match evidence {
         Evidence::Run(run) => return (registry().judge(*run), None),
         Evidence::Recorded { history, internals, checkers, locations } => {

@@ -132,7 +132,8 @@ impl CrashKind {
     /// The crash point that crashes a member at disk operation `count`, counted from 1.
     fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
         let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
-        let (power, names_only) = (self != CrashKind::Kill, self == CrashKind::Names);
+        let power = self != CrashKind::Kill;
+        let names_only = self == CrashKind::Names;
         CrashPoint {
             side,
             occasion: CrashTrigger::Disk,
@@ -156,9 +157,11 @@ struct Point<'a> {
 impl Point<'_> {
     /// The command that runs only this point.
     fn command(&self, command: &Enumerate, choice: &Choice) -> String {
-        let (seed, at) = (command.seed.to_string(), self.at.to_string());
+        let seed = command.seed.to_string();
+        let at = self.at.to_string();
         let back = show_duration(command.back);
-        let (program, world) = (program(), choice.arguments_for(&self.scenario));
+        let program = program();
+        let world = choice.arguments_for(&self.scenario);
         let words = [
             program.as_str(),
             "enumerate",
@@ -264,12 +267,14 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
 }
 
 fn print_summary(runs: &[RunSummary], seconds: f64) {
-    let (tally, rate) = (Tally::of(runs), runs.len() as f64 / seconds);
+    let tally = Tally::of(runs);
+    let rate = runs.len() as f64 / seconds;
     println!("{}{}", overruled(runs), tally.lines().join("\n"));
     if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
         println!("{} skipped, the first because {}", tally.skipped, run.explanation);
     }
-    let (all, digits) = (counted(runs.len(), "crash points"), usize::from(rate < 10.0));
+    let all = counted(runs.len(), "crash points");
+    let digits = usize::from(rate < 10.0);
     println!("{} of {all} passed, {rate:.digits$} per second", tally.passed);
 }
 

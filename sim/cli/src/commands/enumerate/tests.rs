@@ -45,7 +45,8 @@ fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
 
 #[test]
 fn each_operation_of_each_member_is_a_point_for_each_ending() {
-    let (scenario, command) = (scenario(SCRIPT), command());
+    let scenario = scenario(SCRIPT);
+    let command = command();
     let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
     let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
     assert_eq!(name, "n1");
@@ -64,7 +65,8 @@ fn the_command_of_a_point_selects_only_that_point() {
         #[command(flatten)]
         enumerate: Enumerate,
     }
-    let (scenario, command) = (scenario(SCRIPT), command());
+    let scenario = scenario(SCRIPT);
+    let command = command();
     let counted = vec![("n1".to_owned(), 40)];
     let all = points(&scenario, &counted, &command);
     let point = &all[100];
@@ -79,7 +81,8 @@ fn the_command_of_a_point_selects_only_that_point() {
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn members_crash_and_restart_at_every_point() {
-    let (scenario, command) = (scenario(SCRIPT), command());
+    let scenario = scenario(SCRIPT);
+    let command = command();
     let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
     let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
     let reference = Uninterrupted::new(&whole);
@@ -97,7 +100,8 @@ fn members_crash_and_restart_at_every_point() {
 
 #[test]
 fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
-    let (scenario, command) = (scenario(SCRIPT), command());
+    let scenario = scenario(SCRIPT);
+    let command = command();
     let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
     let point = with_end(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
     let mut record = simulate(&point, 1);

@@ -189,7 +189,8 @@ impl Bench {
     }
 
     fn cases(&self, scenarios: &[Vec<Placed>]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
-        let (mut cases, mut subjects) = (Vec::new(), Vec::<Subject>::new());
+        let mut cases = Vec::new();
+        let mut subjects = Vec::<Subject>::new();
         for plain in scenarios {
             let first = if self.against.compare { 0 } else { cases.len() };
             for text in [""].into_iter().chain(self.against.variant.iter().map(String::as_str)) {

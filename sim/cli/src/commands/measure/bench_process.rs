@@ -115,7 +115,9 @@ impl Servers {
     /// The loads in order. Reads come right after the initial fill, the only time at which all
     /// servers hold the same data: in a timed load, a faster server writes more.
     fn loads(&self) -> Vec<(String, Load)> {
-        let (time, pace, keys) = (self.time, Pace::Closed, self.keys);
+        let time = self.time;
+        let pace = Pace::Closed;
+        let keys = self.keys;
         let usual =
             Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX, keys };
         let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
@@ -131,7 +133,8 @@ impl Servers {
             loads
                 .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
         }
-        let (clients, pace) = (clients().max().unwrap_or(1), Pace::Open(self.rate));
+        let clients = clients().max().unwrap_or(1);
+        let pace = Pace::Open(self.rate);
         loads.push((format!("put, {} per second", self.rate), Load { clients, pace, ..usual }));
         loads
     }
@@ -213,9 +216,12 @@ impl Cluster {
 
     /// Measures calls, given what makes them and returns their latencies.
     fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
-        let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
+        let began = self.world.now();
+        let cpu = self.cpu();
+        let own = thread_cpu_time();
         let latencies = calls()?;
-        let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
+        let took = self.world.now().since(began);
+        let cpu = self.cpu().saturating_sub(cpu);
         let generator_cpu = thread_cpu_time() - own;
         Ok(Round {
             latencies,

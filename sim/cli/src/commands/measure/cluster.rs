@@ -83,7 +83,8 @@ impl Cluster {
             return Err(Usage(format!("--snapshot: there is no file {}", shown(file))));
         }
         let usual = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1));
-        let (mut numbers, mut zones) = (1.., Vec::<(String, Vec<String>)>::new());
+        let mut numbers = 1..;
+        let mut zones = Vec::<(String, Vec<String>)>::new();
         for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
             if zones.iter().any(|(known, _)| known == zone) {
                 return Err(Usage(format!("--zones: there are two zones `{zone}`")));

@@ -34,7 +34,9 @@ fn rate(settings: &Settings) -> f64 {
 
 /// The CPU seconds of one run.
 pub(super) fn seconds(script: &Script, is_sandboxed: bool) -> f64 {
-    let (mut size, mut per_second, mut per_member) = (0, SECOND, START);
+    let mut size = 0;
+    let mut per_second = SECOND;
+    let mut per_member = START;
     for step in script.steps() {
         match step.statement {
             Statement::Cluster { members, .. } => size += members.len(),

@@ -52,7 +52,8 @@ fn load(text: &str) -> Result<Load, String> {
         _ => matches!(rate, Value::Rate(it) if RATES.contains(it)),
     };
     let rate = ValueType::Ramp.read(text).filter(is_usable).ok_or_else(|| {
-        let (rate, names) = (ValueType::Ramp.describe(), NAMED.map(|it| it.0).join(", "));
+        let rate = ValueType::Ramp.describe();
+        let names = NAMED.map(|it| it.0).join(", ");
         format!("expected {rate} (1/s to 1000000/s), or one of {names}; found `{text}`")
     })?;
     Ok(Load { name, rate, is_check_perf: false, megabytes: None })

@@ -39,8 +39,10 @@ fn line(statement: Statement) -> Line {
 impl Ramp {
     /// `None` if the script has no ramp, or only in a `repeat`.
     pub fn of(script: &Script) -> Option<Ramp> {
-        let (mut lines, mut scheduled) = (Vec::new(), Vec::new());
-        let (mut ramp, mut warm_up) = (None, Duration::ZERO);
+        let mut lines = Vec::new();
+        let mut scheduled = Vec::new();
+        let mut ramp = None;
+        let mut warm_up = Duration::ZERO;
         for next in &script.lines {
             match (&next.statement, &ramp) {
                 (Some(Statement::Workload(named)), None) => match named.settings.get("rate") {

@@ -93,7 +93,8 @@ impl Plan<'_> {
     /// The faults with their scripts. With several zones each one fails, even a zone that holds the
     /// majority: a permanent outage is worth reporting.
     fn faults(&self) -> Vec<(Fault, Vec<Statement>)> {
-        let (all, zones) = (self.cluster.size(), &self.cluster.zones);
+        let all = self.cluster.size();
+        let zones = &self.cluster.zones;
         // Settings are ranked by the first.
         let of_members = [
             ("the leader is killed", Action::Kill(vec![Target::Leader])),
@@ -193,7 +194,8 @@ impl Experiment<'_> {
     /// Runs cases with each seed. A case is a setting and a fault, if any, by their indices.
     fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
         let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
-        let (settings, faults) = (report.settings.clone(), report.faults.clone());
+        let settings = report.settings.clone();
+        let faults = report.faults.clone();
         let work = |&(setting, fault): &(usize, Option<usize>), seed: u64| {
             // With one seed for all faults, their runs would be identical up to the fault.
             let seed = seed
@@ -330,7 +332,8 @@ mod tests {
                 plan.scenario(plan.settings().expect("etcd takes it")[0], &fault, 3).unwrap();
             }
         }
-        let (slow, quick) = ("--heartbeat-interval 300ms", "--heartbeat-interval 50ms,300ms");
+        let slow = "--heartbeat-interval 300ms";
+        let quick = "--heartbeat-interval 50ms,300ms";
         assert!(Plan::of(&command(slow)).and_then(|plan| plan.settings()).is_err());
         let quick = command(quick);
         let settings = Plan::of(&quick).and_then(|plan| plan.settings());

@@ -86,7 +86,8 @@ impl Archive {
     pub fn read(folder: &Path) -> Result<Vec<Night>, Usage> {
         let fail = |error: io::Error| fail(folder, &error);
         require_archive(folder).map_err(fail)?;
-        let (mut nights, mut unreadable) = (Vec::new(), String::new());
+        let mut nights = Vec::new();
+        let mut unreadable = String::new();
         for number in night_numbers(folder).map_err(fail)? {
             let file = file_of(folder, number);
             match parse_night(&fs::read(&file).map_err(fail)?, number) {

@@ -100,7 +100,8 @@ struct Shard {
 /// empty.
 pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
-    let (location, shard) = (&command.memory.archive, command.suite.shard);
+    let location = &command.memory.archive;
+    let shard = command.suite.shard;
     let archive = shard.is_none().then(|| Archive::open(location)).transpose()?;
     let earlier =
         archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
@@ -186,7 +187,8 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
             continue;
         };
         for failure in part.failures.values_mut() {
-            let (from, to) = (format!("{named}/"), format!("{}/", shown(into.path())));
+            let from = format!("{named}/");
+            let to = format!("{}/", shown(into.path()));
             failure.command = failure.command.replacen(&from, &to, 1);
         }
         let night = joined.get_or_insert_with(|| part.clone());
@@ -257,8 +259,8 @@ fn replay_known(suite: &Suite, earlier: &[Night], recorder: &SweepRecorder, nigh
         {
             continue;
         }
-        let (failure, predicate) =
-            (known.failure, |name| suite.choice.test(name) == known.failure.test);
+        let failure = known.failure;
+        let predicate = |name| suite.choice.test(name) == known.failure.test;
         let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
             Some(it) if it.is_profile() => it.drawn(suite.draw(it, failure.seed).script),
             Some(scenario) => scenario.clone(),
@@ -348,7 +350,8 @@ impl End<'_> {
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
-        let (file, goals) = (shown(&known.file), recorder.coverage().goals);
+        let file = shown(&known.file);
+        let goals = recorder.coverage().goals;
         // A shard has seen too few runs to tell what is stale.
         let warnings = if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) };
         let code = recorder.results.code.clone();
@@ -379,7 +382,8 @@ impl End<'_> {
 
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let known = &self.campaign.gate.known;
-        let (mut warnings, file) = (known.warnings(nights), shown(&known.file));
+        let mut warnings = known.warnings(nights);
+        let file = shown(&known.file);
         if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty()) && known.file.exists() {
             warnings.push(format!("{file} is not under version control: `git add` it"));
         }

@@ -15,7 +15,8 @@ use crate::commands::sweep::{self, SweepRecorder};
 
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
-    let (mut seeds, mut skipped) = (BTreeSet::new(), BTreeMap::new());
+    let mut seeds = BTreeSet::new();
+    let mut skipped = BTreeMap::new();
     for run in &recorder.results.runs {
         night.cpu_ns += run.cpu_ns;
         let test = recorder.head.test(&run.scenario);

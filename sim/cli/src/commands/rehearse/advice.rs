@@ -187,7 +187,8 @@ impl Subject<'_> {
 
     /// What may mend a step whose run has failed, has had an election, or too long an outage.
     pub fn remedies(&self, step: Step, observed: &Observed) -> Vec<Concern> {
-        let (members, heartbeat_ms) = (self.understood(), self.conditions.heartbeat_ms());
+        let members = self.understood();
+        let heartbeat_ms = self.conditions.heartbeat_ms();
         let election_ms = self.election().as_millis() as u64;
         let is_slow = observed.exceeds(self.conditions.max_outage);
         let remedy = match step {
@@ -377,7 +378,8 @@ impl Subject<'_> {
     /// A member answers no health check while it is defragmented.
     fn impatient(&self, probe: &Probe) -> Option<Concern> {
         let quota = quota(&self.understood()[0]);
-        let (takes_s, period_s) = (quota / self.conditions.bandwidth(), probe.period.as_secs());
+        let takes_s = quota / self.conditions.bandwidth();
+        let period_s = probe.period.as_secs();
         let needed = takes_s.div_ceil(period_s) + 1;
         let why = format!(
             "{}: Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \
@@ -412,7 +414,8 @@ impl Subject<'_> {
     }
 
     fn risks(&self, backup: &Backup) -> Vec<String> {
-        let (quota, mut risks) = (quota(&self.understood()[0]), backup.risks());
+        let quota = quota(&self.understood()[0]);
+        let mut risks = backup.risks();
         if backup.content.size_bytes > quota / 10 * 9 {
             risks.push(format!("It fills over 90 % of the quota of {}.", show_size(quota)));
         }

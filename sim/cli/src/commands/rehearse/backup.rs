@@ -32,7 +32,8 @@ impl Backup {
     /// Reads a file or a data directory. What would not be the same when the runs read it, a pipe
     /// or a running member's database, is copied to `folder`.
     pub fn open(named: &Path, folder: &Folder) -> io::Result<Result<Backup, Flaw>> {
-        let (mut path, mut changes) = (named.to_owned(), Vec::new());
+        let mut path = named.to_owned();
+        let mut changes = Vec::new();
         if named.is_dir() {
             std::fs::read_dir(named)?;
             let found = DATABASE.iter().map(|it| named.join(it)).find(|it| it.is_file());

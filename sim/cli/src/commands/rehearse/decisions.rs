@@ -50,7 +50,8 @@ fn conflict(one: &Edit, other: &Edit) -> bool {
 impl Decisions {
     /// Adds those of a round, and returns the edits that have not been tried.
     pub fn add(&mut self, steps: &[Judged], deployment: &Deployment) -> Vec<Edit> {
-        let (known, mut new) = (self.all.len(), Vec::new());
+        let known = self.all.len();
+        let mut new = Vec::new();
         // A step that still fails may do so for another named reason, but a quota is full or it is
         // not.
         let is_settled = |name: &&str| {
@@ -77,7 +78,8 @@ impl Decisions {
                     follows_patch: known > 0,
                     ..Decision::default()
                 });
-                let (decision, row) = (&mut self.all[at], &step.row);
+                let decision = &mut self.all[at];
+                let row = &step.row;
                 decision.is_mended = false;
                 if at < known {
                     continue;

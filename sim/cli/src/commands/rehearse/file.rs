@@ -71,7 +71,8 @@ pub(crate) fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
 
 /// Compares a bbolt file's length and hash with what its meta pages imply.
 fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
-    let (len, size) = (file.len(), usize::try_from(metas.size_bytes).unwrap_or(usize::MAX));
+    let len = file.len();
+    let size = usize::try_from(metas.size_bytes).unwrap_or(usize::MAX);
     let Some(tail) = file.get(size..) else {
         return Err(truncated(format!(
             "the file has {len} bytes, but its bbolt meta page says {size}"

@@ -34,8 +34,8 @@ fn revision_bytes(value: u64) -> f64 {
 /// The most revisions that a member's own compaction keeps at a rate; `None` if it is off. A number
 /// without a unit means hours or revisions, and a duration is taken in nanoseconds in both modes.
 fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
-    let (count, nanos) =
-        (retention.parse::<i64>().ok(), detcd::config::value::parse_duration(retention).ok());
+    let count = retention.parse::<i64>().ok();
+    let nanos = detcd::config::value::parse_duration(retention).ok();
     let amount = count.or(nanos).filter(|amount| *amount > 0)? as f64;
     let seconds = if count.is_some() { amount * HOUR_S } else { amount / 1e9 };
     Some(if mode == Some("revision") {
@@ -102,7 +102,8 @@ impl<'a> Growth<'a> {
 
     /// The result, as a sentence.
     pub fn forecast(&self) -> String {
-        let (quota, peak) = (quota(self.member), self.peak(self.rate));
+        let quota = quota(self.member);
+        let peak = self.peak(self.rate);
         let load = format!(
             "At {} of {} a second",
             counted(self.rate as u64, "writes"),
@@ -111,7 +112,8 @@ impl<'a> Growth<'a> {
         let client = self
             .client_interval
             .map(|interval| format!(", with a client that compacts every {}", show_time(interval)));
-        let (client, shown) = (client.unwrap_or_default(), show_size(quota));
+        let client = client.unwrap_or_default();
+        let shown = show_size(quota);
         match peak < quota as f64 {
             true => format!(
                 "{load}{client}, the database stays below {:.0} % of its quota of {shown}.",
@@ -125,8 +127,11 @@ impl<'a> Growth<'a> {
     }
 
     pub fn concerns(&self) -> Vec<Concern> {
-        let (deployment, member) = (self.subject.deployment, self.member);
-        let (quota, peak, mut all) = (quota(member) as f64, self.peak(self.rate), Vec::new());
+        let deployment = self.subject.deployment;
+        let member = self.member;
+        let quota = quota(member) as f64;
+        let peak = self.peak(self.rate);
+        let mut all = Vec::new();
         // With a rate that is only assumed, it fails only if hardly any cluster could live with it.
         let is_fatal = self.subject.conditions.write_rate.is_some()
             || member.get(RETENTION).is_some_and(|it| it != "0") && self.peak(1.0) >= quota;
@@ -175,7 +180,8 @@ impl<'a> Growth<'a> {
     }
 
     fn retention(&self) -> String {
-        let (mode, place) = (self.member.get(MODE), self.member.place_of(RETENTION));
+        let mode = self.member.get(MODE);
+        let place = self.member.place_of(RETENTION);
         let value = self.member.get(RETENTION).unwrap_or_default();
         match retained(mode.as_deref(), &value, 0.0) {
             None => format!("{place}: etcd never compacts its history."),
@@ -191,10 +197,8 @@ impl<'a> Growth<'a> {
 
     /// Where the settings or the load exceed what etcd is made for.
     fn limits(&self) -> Option<Concern> {
-        let (value, request) = (
-            self.subject.conditions.value_bytes,
-            number(self.member, "max-request-bytes", 3 << 19),
-        );
+        let value = self.subject.conditions.value_bytes;
+        let request = number(self.member, "max-request-bytes", 3 << 19);
         if value >= request {
             let why = format!("etcd refuses a request of more than {}.", show_size(request));
             return Some(Concern {
@@ -214,7 +218,8 @@ impl<'a> Growth<'a> {
 
     /// A quota must stop writes before the disk is full.
     fn volume(&self) -> Option<Concern> {
-        let (capacity, quota) = (self.member.capacity()?, quota(self.member));
+        let capacity = self.member.capacity()?;
+        let quota = quota(self.member);
         let why = format!(
             "The volume of {} is full before the quota of {} is, and etcd then exits.",
             show_size(capacity),

@@ -172,9 +172,12 @@ fn rounds(
     campaign: &Campaign,
 ) -> Result<Rehearsed, Usage> {
     let first = Round::run(command, subject, choice, campaign, 0)?;
-    let (before, mut decisions) = (first.judge_all(), Decisions::default());
+    let before = first.judge_all();
+    let mut decisions = Decisions::default();
     let mut edits = decisions.add(&before, subject.deployment);
-    let (mut patched, mut made, mut after) = (subject.deployment.clone(), 0, Vec::new());
+    let mut patched = subject.deployment.clone();
+    let mut made = 0;
+    let mut after = Vec::new();
     for number in 1..=PATCHES_MAX {
         if edits.is_empty() || command.no_patch || interrupt::is_requested() {
             break;
@@ -270,8 +273,9 @@ fn deployment(command: &Rehearse) -> Result<Deployment, Usage> {
         return Err(Usage(format!("--root: there is no folder {}", shown(root))));
     }
     let now_s = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
-    let (files, root, members) =
-        (command.files.clone(), command.root.clone(), command.members.map(usize::from));
+    let files = command.files.clone();
+    let root = command.root.clone();
+    let members = command.members.map(usize::from);
     Deployment::read(&Request { files, root, members, now_s })
         .map_err(|it| Usage(format!("{it}\nThere is a way in for any launcher. {RUNNING}")))
 }
@@ -294,7 +298,8 @@ fn choice(command: &Rehearse, deployment: &Deployment) -> Result<Choice, Usage> 
 fn refused(Flaw { kind, what, advice }: Flaw) -> Rehearsed {
     let seen =
         vec![format!("The backup is not usable: {kind}: {what}."), "No step was run.".to_owned()];
-    let (name, story) = (Step::Backup.name(), Step::Backup.story());
+    let name = Step::Backup.name();
+    let story = Step::Backup.story();
     let outcome = Outcome::Failed;
     let decision = Decision {
         title: advice,

@@ -163,7 +163,8 @@ fn errors(run: &RunRecord) -> Option<String> {
         Outcome::Ok(_) => None,
         Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
     });
-    let (all, failed) = (counted(samples.len(), "requests"), errors.clone().count());
+    let all = counted(samples.len(), "requests");
+    let failed = errors.clone().count();
     Some(match most_frequent(errors) {
         _ if samples.is_empty() => return None,
         None => match samples.iter().map(|it| it.latency).max() {

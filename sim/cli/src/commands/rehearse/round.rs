@@ -149,7 +149,8 @@ impl<'a> Round<'a> {
     fn run_steps(&mut self, steps: &[Step], choice: &Choice) -> Result<(), Usage> {
         let folder = &self.campaign.folder;
         let unwritten = |error| Usage(format!("cannot write to {}: {error}", shown(folder.path())));
-        let (mut series, mut done) = (Vec::new(), Vec::new());
+        let mut series = Vec::new();
+        let mut done = Vec::new();
         for &step in steps {
             let text = header::write(&self.subject.scenario(step), choice.environment());
             let path = shown(
@@ -173,9 +174,11 @@ impl<'a> Round<'a> {
     }
 
     fn run_one(&self, step: Step, scenario: &Loaded, choice: &Choice, seed: u64) -> Run {
-        let (record, accepted) = (run_in(choice, scenario, seed), choice.accepted.argument());
-        let (program, seed, name) =
-            (output::program(), seed.to_string(), format!("{}{}", step.name(), self.suffix));
+        let record = run_in(choice, scenario, seed);
+        let accepted = choice.accepted.argument();
+        let program = output::program();
+        let seed = seed.to_string();
+        let name = format!("{}{}", step.name(), self.suffix);
         let mut words = vec![&*program, "replay", &scenario.name, "--seed", &seed];
         words.extend(accepted.as_deref().map(|it| ["--accept", it]).into_iter().flatten());
         let replay = Replay {
@@ -256,7 +259,8 @@ impl<'a> Round<'a> {
 
     /// `is_open` says that the run rests on a guess, however it has ended.
     fn judge_run(&self, step: Step, run: &Run, is_open: bool, judged: &mut Judged) {
-        let (Run { summary, observed, .. }, limit) = (run, self.subject.conditions.max_outage);
+        let Run { summary, observed, .. } = run;
+        let limit = self.subject.conditions.max_outage;
         self.describe(step, run, &mut judged.row);
         let excuse = (step == Step::Runbook && !summary.verdict.is_green())
             .then(|| observed.scripts.excuse(&self.subject));

@@ -32,7 +32,8 @@ pub struct Runbook {
 
 fn script(text: &str) -> Result<String, String> {
     let (_, words) = apps::split(text).ok_or("it is empty, or a quote is not closed")?;
-    let (program, is_here) = (&words[0], std::path::Path::new(&words[0]).is_file());
+    let program = &words[0];
+    let is_here = std::path::Path::new(&words[0]).is_file();
     match program.contains('/') {
         true if !is_here => Err(format!("there is no file {program}")),
         false if is_here && text.starts_with(program) => Ok(format!("./{text}")),
@@ -77,7 +78,8 @@ impl Runbook {
     /// of the restore come second: `enumerate` arms a crash point where its script is declared.
     pub fn apps(&self, deployment: &Deployment) -> [Vec<String>; 2] {
         let mut restores = Vec::new();
-        let (names, mut apps) = (deployment.names(), Vec::new());
+        let names = deployment.names();
+        let mut apps = Vec::new();
         let answers =
             self.guessed_answer().map_or(self.answer.join("\n"), |answer| [answer; 5].join("\n"));
         let app = |name: &str, index: usize, script: &str| {

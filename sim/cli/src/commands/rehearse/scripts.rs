@@ -110,9 +110,8 @@ impl Scripts {
 
     /// Why a failure says nothing about the scripts, and what would settle it.
     pub fn excuse(&self, subject: &Subject<'_>) -> Option<Concern> {
-        let (runbook, excuse) = (subject.runbook, |why: String, title: &str| {
-            Some(Concern::warning(why, Remedy::new(title, [])))
-        });
+        let runbook = subject.runbook;
+        let excuse = |why: String, title: &str| Some(Concern::warning(why, Remedy::new(title, [])));
         let lacks_snapshot = runbook.backup_script.is_none()
             && self.restore.as_ref().is_none_or(|it| it.error.contains("no such file"));
         let has_stopped_itself = self.has_failed

@@ -53,7 +53,8 @@ fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
 }
 
 fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffective> {
-    let (flag, version) = (setting.flag(), &server.version);
+    let flag = setting.flag();
+    let version = &server.version;
     if setting.source == Source::Variable
         && (!setting.name.starts_with("ETCD_") || NO_FLAGS.contains(&&*setting.name))
     {
@@ -160,7 +161,8 @@ fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
 /// The settings that have an effect on the first server, and none on the second.
 pub fn lost_in_upgrade(deployment: &Deployment, servers: &[Server]) -> Vec<Ineffective> {
     let [old, new] = servers else { return Vec::new() };
-    let (before, mut after) = (ineffective(deployment, old), ineffective(deployment, new));
+    let before = ineffective(deployment, old);
+    let mut after = ineffective(deployment, new);
     after.retain(|it| {
         before.iter().all(|old| (&old.setting, old.is_fatal) != (&it.setting, it.is_fatal))
     });
@@ -172,8 +174,8 @@ pub fn lost_in_upgrade(deployment: &Deployment, servers: &[Server]) -> Vec<Ineff
 fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
     let mut edits = Vec::new();
     for member in &deployment.members {
-        let (written, mut gates) =
-            ([member.written(), member.overridden.clone()].concat(), Vec::new());
+        let written = [member.written(), member.overridden.clone()].concat();
+        let mut gates = Vec::new();
         for it in all.iter().filter(|it| {
             written
                 .iter()

@@ -103,7 +103,8 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     if command.fail_on_findings {
         named.loaded.forbid_findings();
     }
-    let (job, choice) = (named.job()?, &named.choice);
+    let job = named.job()?;
+    let choice = &named.choice;
     if command.stop_at.is_some() || command.bundle.is_some() {
         choice.require_deterministic("--stop-at and --bundle")?;
     }
@@ -316,7 +317,8 @@ fn look(
     if let Some(host) = &command.gdb {
         return inside::debug(job, choice, at, host);
     }
-    let (hosts, folder) = (inside::hosts_at(job, choice, at)?, Folder::open(None, "replay")?);
+    let hosts = inside::hosts_at(job, choice, at)?;
+    let folder = Folder::open(None, "replay")?;
     for host in &hosts {
         let path = shown(&folder.path().join(&host.stem));
         host.save(&folder).map_err(|error| Usage(format!("{path}: {error}")))?;

@@ -96,7 +96,8 @@ pub fn check(
 
 impl Compared {
     fn print(&self, job: &Job<'_>, is_json: bool) {
-        let (scenario, seed) = (&job.scenario.name, job.seed);
+        let scenario = &job.scenario.name;
+        let seed = job.seed;
         match self {
             Compared::Equal(run) if is_json => {
                 let line = serde_json::json!({
@@ -134,7 +135,8 @@ fn hash(run: &RunSummary) -> String {
 
 /// The command that checks one job again.
 fn check_command(job: &Job<'_>, choice: &Choice) -> String {
-    let (program, seed) = (crate::output::program(), job.seed.to_string());
+    let program = crate::output::program();
+    let seed = job.seed.to_string();
     let words = [&program, "run", &job.scenario.name, "--seed", &seed, "--check-determinism"];
     let world = choice.arguments_for(job.scenario);
     command::line(words.into_iter().chain(world.iter().map(String::as_str)))
@@ -197,7 +199,8 @@ impl Twice {
             Some((number, one, other)) => {
                 let show =
                     |line: Option<&str>| line.unwrap_or("nothing: the run had ended").to_owned();
-                let (one, other) = (show(one), show(other));
+                let one = show(one);
+                let other = show(other);
                 format!("the first event that differs is number {number}\n  {one}\n  {other}")
             }
             None => {

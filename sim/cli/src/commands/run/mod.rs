@@ -80,7 +80,8 @@ pub struct RunArgs {
 /// Runs the selected scenarios.
 pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     let Run { scenarios: selected, how, is_quick } = command;
-    let (library, tour) = (Library::find(), tour::scenarios());
+    let library = Library::find();
+    let tour = tour::scenarios();
     // Beside a folder of the user's own scenarios, success must mean that those have passed.
     let is_tour = is_quick && tour.iter().all(|name| library.names().any(|it| it == name));
     let selected = if is_tour { tour } else { selected };

@@ -42,7 +42,8 @@ pub fn scenarios() -> Vec<String> {
 /// pass, because only the usual report explains anything else.
 pub(super) fn screen(runs: &[RunSummary], found: &Demonstrations, folder: &str) -> Option<String> {
     let first = runs.first()?;
-    let (servers, seed) = (first.tested().join(" and "), first.seed);
+    let servers = first.tested().join(" and ");
+    let seed = first.seed;
     let mut text = wrap("", &format!("Four accidents with seed {seed}, on {servers}."));
     for (name, story) in ACCIDENTS {
         let run = runs.iter().find(|run| run.scenario == name)?;
@@ -57,7 +58,8 @@ pub(super) fn screen(runs: &[RunSummary], found: &Demonstrations, folder: &str) 
         };
         let _ = writeln!(text, "\n{}{verdict}  {folder}/{}", wrap("", story), run.page.as_ref()?);
     }
-    let (program, (name, _)) = (program(), ACCIDENTS[0]);
+    let program = program();
+    let (name, _) = ACCIDENTS[0];
     let _ = writeln!(text, "\nRead a scenario:    {program} show {name}");
     let _ = writeln!(text, "Run all scenarios:  {program} run");
     let _ = writeln!(text, "List the commands:  {program} --help");

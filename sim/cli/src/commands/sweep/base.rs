@@ -121,7 +121,8 @@ impl Base {
     pub fn left_out(&self, runs: &[RunSummary]) -> Option<String> {
         let lacking =
             self.scenarios.iter().filter(|it| runs.iter().all(|run| run.scenario != it.name));
-        let (count, all) = (lacking.count(), self.scenarios.len());
+        let count = lacking.count();
+        let all = self.scenarios.len();
         let discarded = self.discarded.load(Relaxed);
         let unreached = count.saturating_sub(discarded);
         (count > 0).then(|| {

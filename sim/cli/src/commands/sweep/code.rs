@@ -98,7 +98,8 @@ impl Meter {
 
     /// What all runs have executed.
     pub(super) fn totals(&self) -> CodeCoverage {
-        let (lines, mut all) = (&self.coverage.code.lines, CodeCoverage::default());
+        let lines = &self.coverage.code.lines;
+        let mut all = CodeCoverage::default();
         (all.runs, all.unmatched) = (self.runs.load(Relaxed), self.unmatched.clone());
         for (index, Line { file, number, .. }) in lines.iter().enumerate() {
             let own = all.functions.entry(self.function(index).to_owned()).or_default();
@@ -167,7 +168,9 @@ fn changed_by(
 /// two on either side, since the nearest is often a brace.
 fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
     let mut files: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
-    let (mut path, mut next, mut lines) = ("", None, text.lines().zip(1..).peekable());
+    let mut path = "";
+    let mut next = None;
+    let mut lines = text.lines().zip(1..).peekable();
     while let Some((line, number)) = lines.next() {
         let following = lines.peek().map_or("", |it| it.0);
         if let Some(new) = following.strip_prefix("+++ ").filter(|_| line.starts_with("--- ")) {

@@ -296,7 +296,8 @@ fn in_turns<'a>(
     given: impl Iterator<Item = Job<'a>>,
     mut generated: impl Iterator<Item = Trial>,
 ) -> impl Iterator<Item = Task<'a>> {
-    let (mut given, mut reached) = (given.peekable(), 0);
+    let mut given = given.peekable();
+    let mut reached = 0;
     std::iter::from_fn(move || {
         if let Some(job) = given.next_if(|job| job.seed <= reached) {
             return Some(Task::Given(job));
@@ -333,7 +334,8 @@ fn sweep_one(
         }
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = Loaded::generated(drawn.script.clone());
-            let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
+            let job = Job { scenario: &generated, seed: *seed };
+            let script = &generated.script;
             (job, *branch, (drawn.features.clone(), drawn.profiles.clone()), script.to_string())
         }
     };

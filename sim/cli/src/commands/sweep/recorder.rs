@@ -116,7 +116,8 @@ impl SweepRecorder {
 
     /// Saves a failed run, and its scenario if that was generated.
     fn save(&mut self, swept: &mut SeedResult, record: &RunRecord) -> io::Result<()> {
-        let (run, is_generated) = (&mut swept.summary, !swept.script.is_empty());
+        let run = &mut swept.summary;
+        let is_generated = !swept.script.is_empty();
         // The seed alone reproduces only its own scenario, as it is simulated by default.
         let needs_file = is_generated
             && (self.head.faults != show_duration(LONG.faults)
@@ -150,7 +151,8 @@ impl SweepRecorder {
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
     pub(super) fn log_shrunk_runs(&mut self) {
         let shrunk = self.results.runs.iter().filter(|run| run.small.is_some());
-        let (mut shrunk, mut again) = (Vec::from_iter(shrunk), Vec::new());
+        let mut shrunk = Vec::from_iter(shrunk);
+        let mut again = Vec::new();
         if shrunk.is_empty() {
             return;
         }

@@ -73,8 +73,11 @@ impl Head {
     /// A header for this binary, and no scenario yet.
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         let binary = binary::digest().to_owned();
-        let (world, environment, scenarios) = (LOOP.to_owned(), None, BTreeMap::new());
-        let (format, reproduce) = (FORMAT, None);
+        let world = LOOP.to_owned();
+        let environment = None;
+        let scenarios = BTreeMap::new();
+        let format = FORMAT;
+        let reproduce = None;
         Head {
             format,
             binary,
@@ -183,7 +186,8 @@ impl StateFile {
 
     /// Reopens a compatible sweep's file and returns its finished seeds.
     pub(crate) fn resume(folder: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
-        let (path, mut done) = (folder.join(NAME), Distinct::default());
+        let path = folder.join(NAME);
+        let mut done = Distinct::default();
         let Done { head: then, lines, .. } = read(&path, |run| done.add(run))
             .map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
         let other = format!("it was started as shard {}, not {}", then.shard, head.shard);
@@ -207,9 +211,12 @@ impl StateFile {
         folders: &[PathBuf],
         into: &Folder,
     ) -> Result<(StateFile, Head, Results, Vec<String>), Usage> {
-        let (mut parts, mut gaps) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
-        let (mut runs, mut branched, mut logs) = (Distinct::default(), BTreeSet::new(), Vec::new());
+        let mut runs = Distinct::default();
+        let mut branched = BTreeSet::new();
+        let mut logs = Vec::new();
         for folder in folders {
             let path = folder.join(NAME);
             if !path.is_file() {
@@ -391,7 +398,9 @@ mod tests {
     #[test]
     #[ignore = "a sweep: .ci/full sweep-tests"]
     fn shards_are_merged_and_each_seed_counts_once() {
-        let (one, other, all) = (folder("one"), folder("other"), folder("all"));
+        let one = folder("one");
+        let other = folder("other");
+        let all = folder("all");
         let done = [swept(1), swept(2), swept(3)];
         for (folder, part) in [(&one, &done[1..]), (&other, &done[..2])] {
             let mut state = begin(folder);
@@ -415,7 +424,8 @@ mod tests {
 
     #[test]
     fn sweeps_that_branch_from_the_same_seed_are_not_merged() {
-        let (one, all) = (folder("branched"), folder("branched-twice"));
+        let one = folder("branched");
+        let all = folder("branched-twice");
         let mut run = swept(1);
         run.summary.branch = 4;
         begin(&one).add(&run).unwrap();
@@ -428,7 +438,8 @@ mod tests {
     #[test]
     fn a_resumed_sweep_is_unfinished_and_its_later_lines_win() {
         let folder = folder("later");
-        let (mut state, mut run) = (begin(&folder), swept(1));
+        let mut state = begin(&folder);
+        let mut run = swept(1);
         state.add(&run).and_then(|()| state.finish()).unwrap();
         assert!(read(&state.path, drop).unwrap().is_finished);
         run.summary.explanation = "later".to_owned();

@@ -111,14 +111,16 @@ impl Suite {
         let demands = options.demands.on_selected(&scenarios, &named)?;
         let choice = options.world.choose_each(&scenarios, generates)?;
         let swarm_of = |choice: &Choice| {
-            let (swarm, reproduce) = (choice.swarm()?, options.reproduce.clone());
+            let swarm = choice.swarm()?;
+            let reproduce = options.reproduce.clone();
             Ok::<_, Usage>(Swarm {
                 faults: options.faults.unwrap_or(swarm.faults),
                 reproduce,
                 ..swarm
             })
         };
-        let (swarm, mut swarms) = (swarm_of(&choice)?, BTreeMap::new());
+        let swarm = swarm_of(&choice)?;
+        let mut swarms = BTreeMap::new();
         for profile in scenarios.iter().filter(|it| it.is_profile()) {
             swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
         }

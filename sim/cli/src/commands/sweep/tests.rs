@@ -110,7 +110,8 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
         });
         lines.collect::<Vec<SeedResult>>()
     };
-    let (parts, whole) = (folder("parts"), folder("whole"));
+    let parts = folder("parts");
+    let whole = folder("whole");
     let first = sweep_into(&parts, "1..2", &[]).unwrap();
     let kept = lines(&parts);
     let both = sweep_into(&parts, "1..4", &["--resume"]).unwrap();

@@ -75,8 +75,8 @@ impl Reader<'_> {
     }
 
     fn pod(&mut self, pod: &Pod<'_>, replicas: u64) -> Result<Member, Unreadable> {
-        let (variables, place) =
-            (pod.variables(&mut self.found.guesses), pod.owner.at("containers"));
+        let variables = pod.variables(&mut self.found.guesses);
+        let place = pod.owner.at("containers");
         let words = ["command", "args"].iter().flat_map(|key| items(&pod.container[key]));
         let words = with_program(
             words
@@ -149,7 +149,9 @@ impl Reader<'_> {
     }
 
     fn check_replicas(&mut self, pods: &[Pod<'_>], members: &[Member]) {
-        let (first, owner, replicas) = (&pods[0], pods[0].owner, pods.len());
+        let first = &pods[0];
+        let owner = pods[0].owner;
+        let replicas = pods.len();
         let wanted = members[0].listed().len();
         if owner.is("StatefulSet") && wanted > replicas {
             let edit = owner

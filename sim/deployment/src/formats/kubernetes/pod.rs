@@ -118,12 +118,13 @@ impl Pod<'_> {
             }
         }
         for variable in items(&self.container["env"]) {
-            let (name, from) = (plain(&variable["name"]), &variable["valueFrom"]);
+            let name = plain(&variable["name"]);
+            let from = &variable["valueFrom"];
             let mut place =
                 self.owner.text.find(&format!("name: {name}"), self.owner.at("containers").line);
             let value = if let Some(reference) = from.get("configMapKeyRef") {
-                let (map, key) =
-                    (named(self.all, "ConfigMap", &reference["name"]), plain(&reference["key"]));
+                let map = named(self.all, "ConfigMap", &reference["name"]);
+                let key = plain(&reference["key"]);
                 place = map.map_or(place, |map| map.at(&key));
                 map.and_then(|map| map.value["data"].get(&key))
                     .map(plain)
@@ -178,10 +179,8 @@ impl Pod<'_> {
             for (key, _) in map.value["data"].as_object().into_iter().flatten() {
                 let item =
                     items(&volume["configMap"]["items"]).iter().find(|item| item["key"] == **key);
-                let (at, name) = (
-                    plain(&mount["mountPath"]),
-                    item.map_or(key.clone(), |item| plain(&item["path"])),
-                );
+                let at = plain(&mount["mountPath"]);
+                let name = item.map_or(key.clone(), |item| plain(&item["path"]));
                 let path = if mount["subPath"] == name {
                     at
                 } else {

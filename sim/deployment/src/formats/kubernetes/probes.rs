@@ -19,7 +19,8 @@ impl Reader<'_> {
             .container
             .get(key)
             .filter(|probe| probe.is_object() && probe["tcpSocket"].is_null())?;
-        let (place, request) = (pod.owner.at(key), &probe["httpGet"]);
+        let place = pod.owner.at(key);
+        let request = &probe["httpGet"];
         let command = Vec::from_iter(items(&probe["exec"]["command"]).iter().map(plain)).join(" ");
         let is_command =
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
@@ -84,7 +85,8 @@ impl Reader<'_> {
 
 /// Opens the port that a probe dials, unless etcd has another use for it.
 fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
-    let (flag, port) = ("listen-metrics-urls", format!(":{}", url::port(dialed)));
+    let flag = "listen-metrics-urls";
+    let port = format!(":{}", url::port(dialed));
     let is_free = dialed.starts_with("http:")
         && member.written().iter().all(|it| it.flag() == flag || !it.value.contains(&port));
     let edit = is_free.then(|| member.edit(flag, &url::with_host(dialed, host)));

@@ -21,7 +21,8 @@ fn set(object: &Object, key: &str, value: &str, beside: &'static str) -> Edit {
 impl Reader<'_> {
     /// `host` is where the other members dial this one.
     pub(super) fn check_discovery(&mut self, pod: &Pod<'_>, member: &Member, host: &str) {
-        let (owner, readiness) = (pod.owner, self.probe(pod, "readinessProbe", member));
+        let owner = pod.owner;
+        let readiness = self.probe(pod, "readinessProbe", member);
         // A member that waits for a quorum does not answer on its client port.
         let waits =
             readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port);

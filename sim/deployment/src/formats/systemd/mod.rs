@@ -148,7 +148,8 @@ impl Reader<'_> {
     }
 
     fn note_hook(&mut self, hook: &Directive) {
-        let (place, what) = (hook.place(), format!("{} is not run.", hook.key));
+        let place = hook.place();
+        let what = format!("{} is not run.", hook.key);
         match hook.value.trim_start_matches(['-', '+', '!']).split(' ').next().map(program) {
             Some(name) if UNDERSTOOD.contains(&name) => self.change(&place, &what),
             _ => self.guess(&place, Topic::Starts, &what, WITHOUT_SCRIPT),
@@ -174,15 +175,18 @@ impl Reader<'_> {
         inline: &[&Directive],
         files: &[&Directive],
     ) -> Result<(Vec<Setting>, Paths), Unreadable> {
-        let (mut all, mut paths) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut paths = Vec::new();
         for directive in inline {
             for (name, value) in directive.words()?.iter().filter_map(|word| assignment(word)) {
-                let (place, value) = (directive.text.find(name, directive.line), value.to_owned());
+                let place = directive.text.find(name, directive.line);
+                let value = value.to_owned();
                 all.push(Setting { place, source: Source::Variable, name: name.to_owned(), value });
             }
         }
         for directive in files {
-            let (place, named) = (directive.place(), directive.value.trim_start_matches('-'));
+            let place = directive.place();
+            let named = directive.value.trim_start_matches('-');
             match self.files.find(&unit.path, named) {
                 Some(path) => {
                     let file = self.files.read(&path)?;
@@ -213,7 +217,8 @@ impl Reader<'_> {
         start: &Directive,
         variables: &[Setting],
     ) -> Result<Vec<String>, Unreadable> {
-        let (mut words, mut unset) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut unset = Vec::new();
         for word in start.words()? {
             match word.strip_prefix('$').filter(|name| assignment(&format!("{name}=")).is_some()) {
                 Some(name) => words.extend(
@@ -319,7 +324,8 @@ fn removed(command: &str) -> Vec<String> {
 fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {
     // systemd skips a comment within a continued line, and the library does not. Lines keep their
     // numbers.
-    let (mut plain, mut continues) = (String::new(), false);
+    let mut plain = String::new();
+    let mut continues = false;
     for (number, whole) in (1..).zip(text.text.lines()) {
         let line = whole.trim();
         let is_comment = line.starts_with(['#', ';']);

@@ -101,7 +101,8 @@ pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
     };
     let is_allowed = families.iter().any(allows_ip);
     let directive = private.or(families.pop().filter(|_| !is_allowed))?;
-    let (key, place) = (&directive.key, directive.place());
+    let key = &directive.key;
+    let place = directive.place();
     let remedy = Remedy::new(format!("Remove {key}."), [place.replace(key, &format!("#{key}"))]);
     Some(place.reject(format!("With this {key}, no peer and no client can reach etcd."), remedy))
 }

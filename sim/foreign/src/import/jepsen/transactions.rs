@@ -122,7 +122,8 @@ fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
 }
 
 fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
-    let (key, value) = (step.key.to_string(), step.value);
+    let key = step.key.to_string();
+    let value = step.value;
     Ok(match (step.kind, value) {
         (MicroOpKind::Append | MicroOpKind::Write, value) => Growth::Add(key, value.to_string()),
         (MicroOpKind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),

@@ -121,7 +121,8 @@ struct Report<'a> {
 impl Report<'_> {
     /// Adds an operation. An error says what is malformed.
     fn operation(&mut self, path: &Path, record: &Record) -> Result<(), String> {
-        let (full_location, unsupported) = (full_location(path, record), &mut self.unsupported);
+        let full_location = full_location(path, record);
+        let unsupported = &mut self.unsupported;
         let Envelope { client, input, called, returned, output } =
             Envelope::of(&record.value, &full_location, unsupported)?;
         let request =
@@ -173,7 +174,8 @@ impl Report<'_> {
             Err(what) => self.unsupported.note(what, &full_location),
             Ok(None) => {}
             Ok(Some((watch, messages))) => {
-                let (invoked, completed) = (messages[0].0, messages[messages.len() - 1].0);
+                let invoked = messages[0].0;
+                let completed = messages[messages.len() - 1].0;
                 self.ended = self.ended.max(completed);
                 let operation = Operation {
                     id: OpId(0),

@@ -68,7 +68,8 @@ fn compare(condition: &Condition) -> Compare {
         0 => Target::Mod(condition.expected_revision),
         version => Target::Version(version),
     };
-    let (key, range_end) = (Blob::text(&condition.key), Blob::default());
+    let key = Blob::text(&condition.key);
+    let range_end = Blob::default();
     Compare { key, range_end, operator: Operator::Equal, target }
 }
 
@@ -77,7 +78,8 @@ fn operation(operation: &TxnOperation) -> Result<TxnOp, String> {
         "range-operation" => TxnOp::Range(range(&operation.range)),
         "put-operation" => {
             let schema::Put { key, value: written, lease_id } = &operation.put;
-            let (key, value) = (Blob::text(key), value(written));
+            let key = Blob::text(key);
+            let value = value(written);
             TxnOp::Put(Put { key, value, lease: *lease_id, ..Put::default() })
         }
         "delete-operation" => {
@@ -154,7 +156,9 @@ fn range_reply(found: &Found) -> RangeReply {
 fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
     let ops = if reply.failure { &txn.failure } else { &txn.success };
     let response = |(nth, found): (usize, &Found)| {
-        let (revision, reply, deleted) = (UNRECORDED, range_reply(found), found.deleted);
+        let revision = UNRECORDED;
+        let reply = range_reply(found);
+        let deleted = found.deleted;
         match (ops.get(nth), reply == RangeReply::default(), deleted) {
             (Some(TxnOp::Range(_)), _, 0) | (_, false, 0) => TxnOpReply::Range { revision, reply },
             (Some(TxnOp::DeleteRange(_)), true, _) | (_, true, 1..) => {

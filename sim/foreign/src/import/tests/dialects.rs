@@ -19,7 +19,8 @@ fn passes(imported: &Imported) -> bool {
 
 #[test]
 fn operations_of_other_models_are_not_checked() {
-    let (write, append) = (("write", "1", "1"), ("txn", "[[:append 1 5]]", "[[:append 1 5]]"));
+    let write = ("write", "1", "1");
+    let append = ("txn", "[[:append 1 5]]", "[[:append 1 5]]");
     let txn_write = ("txn", "[[:w 1 5]]", "[[:w 1 5]]");
     for (history, what) in [
         (&[("transfer", "{:to 2}", "nil"), write][..], "line 1: the function `:transfer`;"),
@@ -104,8 +105,10 @@ fn disputed(text: &str) -> Option<Dissent> {
 
 #[test]
 fn a_violation_that_another_tool_overlooks_gets_a_note() {
-    let (write, append) = (("write", "1", "1"), ("txn", "[[:append 1 5]]", "[[:append 1 5]]"));
-    let (add, empty) = (("add", "1", "1"), ("read", "nil", "#{}"));
+    let write = ("write", "1", "1");
+    let append = ("txn", "[[:append 1 5]]", "[[:append 1 5]]");
+    let add = ("add", "1", "1");
+    let empty = ("read", "nil", "#{}");
     for (history, tool) in [
         (&[write, ("read", "nil", "nil")][..], "Knossos accepts"),
         (&[("read", "nil", "0"), write, ("read", "nil", "nil")], "Knossos accepts"),

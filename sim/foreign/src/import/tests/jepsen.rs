@@ -67,7 +67,8 @@ fn a_broken_edn_history_is_refused_with_its_line() {
 /// A sequential history from tuples of process, function, input, completion type and output.
 pub(super) fn events(of: &[(u32, &str, &str, &str, &str)]) -> String {
     let event = |(index, (process, function, requested, kind, recorded)): (usize, &_)| {
-        let (from, to) = (10 * index, 10 * index + 5);
+        let from = 10 * index;
+        let to = 10 * index + 5;
         format!(
             "{{:type :invoke, :process {process}, :f :{function}, :value {requested}, :time {from}}}\n\
              {{:type :{kind}, :process {process}, :f :{function}, :value {recorded}, :time {to}}}\n"

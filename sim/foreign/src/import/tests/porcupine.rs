@@ -138,7 +138,8 @@ fn errors_name_missing_or_invalid_porcupine_fields() {
 /// A sequential history of inputs and outputs.
 fn sequence(of: &[(&str, &str)]) -> String {
     let line = |(nth, (input, output)): (usize, &(&str, &str))| {
-        let (called, returned) = (10 * nth, 10 * nth + 5);
+        let called = 10 * nth;
+        let returned = 10 * nth + 5;
         format!(
             "{{\"Input\":{input},\"Call\":{called},\"Output\":{output},\"Return\":{returned}}}\n"
         )

@@ -190,7 +190,8 @@ fn grow(effects: &Effects, operations: &[Operation], held: &mut Contents, index:
             true
         }
         Growth::Read(key, found) => {
-            let (mut held, mut found) = (held.get(key).cloned().unwrap_or_default(), found.clone());
+            let mut held = held.get(key).cloned().unwrap_or_default();
+            let mut found = found.clone();
             if *shape == Shape::Sets {
                 held.sort();
                 found.sort();

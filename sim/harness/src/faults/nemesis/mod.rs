@@ -188,7 +188,9 @@ impl<'a> Strike<'a> {
 
     /// A fault that begins and ends repeatedly, with each phase lasting `period=`.
     pub fn toggle(&mut self, begin: &Action, end: &Action) -> Parts {
-        let (mut parts, mut at, least) = (Vec::new(), NOW, Duration::from_millis(1));
+        let mut parts = Vec::new();
+        let mut at = NOW;
+        let least = Duration::from_millis(1);
         while at < self.lasts {
             parts.push((at, begin.clone()));
             at += self.duration("period").max(least);

@@ -66,7 +66,8 @@ mod tests {
         let numbers = numbers.map(|it| (it.0, FieldValue::Number(it.1))).into_iter();
         let all = numbers.chain(texts.map(|it| (it.0, FieldValue::Text(it.1.to_owned()))));
         let fields = Vec::from_iter(all.chain([("more", flag)]).map(|it| (it.0.to_owned(), it.1)));
-        let (subject, operand) = (subject.to_owned(), operand.to_owned());
+        let subject = subject.to_owned();
+        let operand = operand.to_owned();
         compare(&Comparison { subject, relation, operand }, None, &fields)
     }
 

@@ -52,7 +52,8 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
             values.ok_or_else(|| format!("no metric {}", Series::new(selector, 0.0).name))?;
         Ok(values.iter().fold(0.0, |sum, it| sum + it))
     };
-    let (value, number) = (sum(subject)?, operand.parse::<f64>());
+    let value = sum(subject)?;
+    let number = operand.parse::<f64>();
     let other = number.clone().or_else(|_| sum(operand))?;
     match (value.partial_cmp(&other), number) {
         (Some(ordering), _) if relation.admits(ordering) => Ok(()),
@@ -83,7 +84,8 @@ mod tests {
                         calls_seconds_count 5\n";
 
     fn check(subject: &str, relation: Relation, operand: &str) -> Result<(), String> {
-        let (subject, operand) = (subject.to_owned(), operand.to_owned());
+        let subject = subject.to_owned();
+        let operand = operand.to_owned();
         compare(&Comparison { subject, relation, operand }, PAGE)
     }
 

@@ -37,8 +37,8 @@ pub fn add_app(
     runner.history.apps[index].line = line;
     if runner.world.simulation().is_none() {
         // Only a simulation sees connections between applications, so the command must tell.
-        let (command, mut callees) =
-            (settings.text("cmd").unwrap_or_default(), runner.cluster.apps());
+        let command = settings.text("cmd").unwrap_or_default();
+        let mut callees = runner.cluster.apps();
         let is_named =
             |it: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[it].name));
         callees.retain(|it| *it != host && is_named(*it));
@@ -56,7 +56,8 @@ pub fn add_app(
 /// An application's statement and its line, for messages.
 pub fn declaration(runner: &Runner<'_>, host: MemberIndex) -> (Statement, u32) {
     let Member { name, app, .. } = &runner.cluster[host];
-    let (name, settings) = (name.clone(), app.clone().unwrap_or_default());
+    let name = name.clone();
+    let settings = app.clone().unwrap_or_default();
     (Statement::App { name, settings }, runner.history.app_on(host).map_or(0, |app| app.line))
 }
 

@@ -66,7 +66,8 @@ fn latency(
     percentile: u32,
     below: Duration,
 ) -> Option<Measured> {
-    let (latency, limit) = (of.latencies.at(percentile)?, below.as_nanos() as u64);
+    let latency = of.latencies.at(percentile)?;
+    let limit = below.as_nanos() as u64;
     let slow = samples.iter().filter(|it| it.latency >= limit);
     let mut text = match latency {
         NEVER => "that request got no answer".to_owned(),
@@ -127,7 +128,8 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
         }
         Limit::Errors { of, below } => {
             let requests = requests(of)?;
-            let (share, Requests { failed, ended, .. }) = (requests.errors()?, requests.clone());
+            let share = requests.errors()?;
+            let Requests { failed, ended, .. } = requests.clone();
             let text = format!("{failed} of {ended} did not succeed, or {}", Value::Percent(share));
             // Requests that are stuck have not failed yet.
             match (Requests { served: ended, ..requests.clone() }).falls_short() {
@@ -142,7 +144,8 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
         }
         Limit::Throughput { of, above } => {
             let requests = requests(of)?;
-            let (achieved, offered) = (requests.achieved()?, requests.offered()?);
+            let achieved = requests.achieved()?;
+            let offered = requests.offered()?;
             let text =
                 format!("{:.0}/s of the offered {offered:.0}/s were served", achieved.min(offered));
             Measured::new("throughput", achieved > above as f64, -achieved as i64, text)

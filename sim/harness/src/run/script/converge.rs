@@ -273,7 +273,8 @@ pub fn survivors_of(
     }
     let is_voter = |member: &MemberIndex| runner.cluster[*member].is_voter();
     let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
-    let (health, now) = (Health::of(&runner.history, None, &[]), runner.world.now());
+    let health = Health::of(&runner.history, None, &[]);
+    let now = runner.world.now();
     let fine = |member: &MemberIndex| {
         health.is_unimpaired(*member, now) && runner.cluster[*member].disk.is_intact()
     };

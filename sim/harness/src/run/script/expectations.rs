@@ -27,7 +27,8 @@ type Contents = (i64, Vec<KeyValue>);
 /// Waits for a condition. Returns it with targets resolved.
 #[allow(clippy::too_many_lines, reason = "one arm for each kind of expectation")]
 pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> {
-    let (mut concrete, what) = (expect.clone(), expect.to_string());
+    let mut concrete = expect.clone();
+    let what = expect.to_string();
     match &mut concrete {
         Expect::Exits { targets, code, log, within } => {
             for member in name_targets(runner, targets)? {

@@ -65,11 +65,13 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
     let text = |settings: &Settings, name| settings.text(name).unwrap_or_default().to_owned();
     Ok(match (what, end) {
         (Configuration::Certificate(it), _) => {
-            let (path, key_path) = (text(it, "file"), text(it, "key"));
+            let path = text(it, "file");
+            let key_path = text(it, "key");
             vec![Installed::Certificate { path, key_path, certificate: issue(runner, end, it) }]
         }
         (Configuration::Trust(it), _) => {
-            let (path, known) = (text(it, "file"), &runner.cluster.certificates.authorities);
+            let path = text(it, "file");
+            let known = &runner.cluster.certificates.authorities;
             let authorities =
                 text(it, "authorities").split(',').map(|it| known[it].clone()).collect();
             vec![Installed::Trust { path, authorities }]
@@ -146,7 +148,8 @@ pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Du
 
 /// The certificate of a `certificate` statement. By default it is valid for its host's address.
 fn issue(runner: &Runner<'_>, end: End, it: &Settings) -> Certificate {
-    let (world, members) = (&*runner.world, &runner.cluster.members);
+    let world = &*runner.world;
+    let members = &runner.cluster.members;
     let (holder, address) = match end {
         End::Member(member) => {
             (&*members[member].name, runner.cluster.address_of(member).to_string())

@@ -106,7 +106,8 @@ impl Interpreter {
             },
             Statement::Workload(named) => self.workloads.begin(runner, &self.registry, named)?,
             Statement::Run(time) => {
-                let (faults, now) = (std::mem::take(&mut self.scheduled), runner.world.now());
+                let faults = std::mem::take(&mut self.scheduled);
+                let now = runner.world.now();
                 runner.traffic.ramp(now..now.after(*time), &mut runner.history);
                 run_for(runner, &self.registry, &mut self.plan, faults, *time)?;
             }
@@ -174,7 +175,8 @@ fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -
     let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
     let member = runner.world.add_member(&MemberName(name.to_owned()))?;
     let membership = Membership { role, ..Membership::default() };
-    let (name, has_exact_flags) = (name.to_owned(), runner.options.has_exact_flags());
+    let name = name.to_owned();
+    let has_exact_flags = runner.options.has_exact_flags();
     let host = Member { name, flags, has_exact_flags, membership, ..Member::default() };
     runner.control().note_host(member, host);
     Ok(())

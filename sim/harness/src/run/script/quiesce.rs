@@ -88,8 +88,8 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
             return read_after_loss(runner, policy);
         }
     };
-    let (healed, due) =
-        (undisturbed_since(runner), runner.world.now().after(recovery_bound(runner)));
+    let healed = undisturbed_since(runner);
+    let due = runner.world.now().after(recovery_bound(runner));
     for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
         if !await_service(runner, quorum, runner.election() * 2, due)? {
             return Ok(());
@@ -99,7 +99,8 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     read_after_loss(runner, policy)?;
     if required_quorums(runner).is_ok_and(|now| now == quorums) {
         await_expiries(runner, policy)?;
-        let (until, survivors) = (runner.world.now(), quorums.concat());
+        let until = runner.world.now();
+        let survivors = quorums.concat();
         runner.history.quiet_periods.push(QuietPeriod { healed, until, survivors });
     }
     Ok(())
@@ -218,7 +219,8 @@ pub fn await_service(
     loop {
         let mut survivors = survivors.to_vec();
         survivors.retain(|it| runner.cluster.is_awake(*it) && runner.cluster[*it].is_voter());
-        let (from, before) = (runner.world.now(), leadership(runner, &survivors));
+        let from = runner.world.now();
+        let before = leadership(runner, &survivors);
         let mut unanswered = None;
         for &member in &survivors {
             match runner.ask(member, probe_read(), probe_timeout(runner))?.outcome {
@@ -244,7 +246,8 @@ pub fn await_service(
         }
         if from >= due {
             if let Some(member) = unanswered {
-                let (state, name) = (runner.control().state(), &runner.cluster[member].name);
+                let state = runner.control().state();
+                let name = &runner.cluster[member].name;
                 let token = runner.traffic.stale_token(&runner.history);
                 let what = format!(
                     "no linearizable read succeeds through {name} within \

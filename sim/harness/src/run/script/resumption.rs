@@ -31,12 +31,14 @@ pub fn expect_resumption(
     // The lease of a process that was killed may be in the way until it expires.
     let ttl = history.apps.iter().filter_map(|app| history.ttl_of(app, Time::NEVER)).max();
     let patience = PATIENCE + ttl.unwrap_or_default().min(5 * PATIENCE);
-    let (until, start) = (since.after(patience), prefix.unwrap_or_default());
+    let until = since.after(patience);
+    let start = prefix.unwrap_or_default();
     let common = start.split(OWN_NAME).next().unwrap_or_default();
     let mut lacking = hosts.to_vec();
     loop {
         let is_known = activity != Activity::Registered || read(runner, common)?;
-        let (history, period) = (&runner.history, since..runner.world.now());
+        let history = &runner.history;
+        let period = since..runner.world.now();
         lacking.retain(|host| {
             let app = history.app_on(*host).expect("`healed` has checked that");
             let start = start.replace(OWN_NAME, history.app_name(app));
@@ -77,7 +79,8 @@ pub fn expect_resumption(
 
 /// When the last fault ended. Fails if the scenario itself keeps the applications from working.
 fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
-    let (cluster, history) = (&runner.cluster, &runner.history);
+    let cluster = &runner.cluster;
+    let history = &runner.history;
     for &host in hosts {
         let has_run = cluster[host].is_up() || history.own_exits().any(|it| it.member == host);
         if !cluster[host].is_app() || !has_run {
@@ -97,7 +100,8 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         ));
     }
     let matters = |host: MemberIndex| cluster[host].is_in_configuration();
-    let (facts, now) = (history.facts(), runner.world.now().after(Duration::from_nanos(1)));
+    let facts = history.facts();
+    let now = runner.world.now().after(Duration::from_nanos(1));
     let calm = facts
         .undisturbed_since(now, matters)
         .filter(|_| cluster.select(|it| it.is_in_configuration() && !it.is_up()).is_empty());
@@ -120,6 +124,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
 fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
     let key = Blob::text(if prefix.is_empty() { "\0" } else { prefix });
     let range = Range { key, range_end: range_end(prefix, &Extent::Prefix), ..Range::default() };
-    let (via, timeout) = (runner.control().any_ready(None), runner.traffic.timeout());
+    let via = runner.control().any_ready(None);
+    let timeout = runner.traffic.timeout();
     Ok(matches!(runner.ask(via, Call::Range(range), timeout)?.outcome, Outcome::Ok(_)))
 }

@@ -48,7 +48,8 @@ fn cannot(runner: &Runner<'_>, what: String) -> Stop {
 /// Loads the files of `files=`.
 pub fn adopt(runner: &mut Runner<'_>, member: MemberIndex, paths: &str) -> Result<(), Stop> {
     let mut paths = paths.split(',').map(str::to_owned);
-    let (launcher, environment) = (paths.next(), paths.collect());
+    let launcher = paths.next();
+    let environment = paths.collect();
     runner.supervisors.service(member).loaded =
         Loaded { launcher, environment, ..Loaded::default() };
     match reload(runner, member)? {
@@ -101,7 +102,8 @@ fn manifest(
 pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     let loaded = runner.supervisors.services.get(&member).map(|service| &service.loaded);
     let Some(Loaded { launcher: Some(path), environment, texts }) = loaded else { return Ok(()) };
-    let (path, mut texts) = (path.clone(), texts.clone());
+    let path = path.clone();
+    let mut texts = texts.clone();
     for file in environment.clone() {
         texts.extend(runner.sidecars()?.read_files(&file, member));
     }

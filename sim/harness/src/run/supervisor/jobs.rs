@@ -83,7 +83,8 @@ pub fn begin(
         files::apply(runner, member)?;
     }
     let policy = runner.supervisors.policy(member);
-    let (targets, host) = (runner.cluster.named(&[member]), &mut runner.cluster[member]);
+    let targets = runner.cluster.named(&[member]);
+    let host = &mut runner.cluster[member];
     let goes_on = verb == Verb::Start && host.process == Process::Running;
     let stops = (host.is_up() && !goes_on).then_some(host.starts);
     let starts = (verb != Verb::Stop).then_some(host.starts + u32::from(!goes_on));
@@ -135,7 +136,8 @@ fn advance(
     runner: &mut Runner<'_>,
     job: &mut Job,
 ) -> Result<Option<Result<(), &'static str>>, Stop> {
-    let (host, now) = (&runner.cluster[job.member], runner.world.now());
+    let host = &runner.cluster[job.member];
+    let now = runner.world.now();
     let process = host.is_up().then_some(host.starts);
     if job.stops.take_if(|it| Some(*it) != process).is_some() {
         job.deadline = now.after(runner.supervisors.policy(job.member).start_timeout);

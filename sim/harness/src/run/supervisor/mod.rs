@@ -79,7 +79,8 @@ pub fn supervise(
     member: MemberIndex,
     settings: &Settings,
 ) -> Result<(), Stop> {
-    let (policy, next_at) = (Policy::of(settings), runner.world.now());
+    let policy = Policy::of(settings);
+    let next_at = runner.world.now();
     runner.supervisors.services.insert(member, Service { policy, next_at, ..Service::default() });
     settings.text("files").map_or(Ok(()), |paths| files::adopt(runner, member, paths))
 }
@@ -128,7 +129,8 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
 
 /// Whether a member has ended without being asked to, and its restart delay has passed.
 fn is_restart_due(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
-    let (host, now) = (&runner.cluster[member], runner.world.now());
+    let host = &runner.cluster[member];
+    let now = runner.world.now();
     let exit =
         runner.history.exits.iter().rfind(|exit| exit.member == member && exit.at > host.started);
     let has_ended = match (exit, &host.process) {

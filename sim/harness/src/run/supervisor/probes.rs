@@ -55,7 +55,8 @@ impl Probe {
     /// Reads the last answer, and sends the next request if it is due. Returns why the member must
     /// be restarted, if it must.
     fn advance(&mut self, runner: &mut Runner<'_>, member: MemberIndex) -> Option<String> {
-        let (progress, now) = (&mut self.progress, runner.world.now());
+        let progress = &mut self.progress;
+        let now = runner.world.now();
         if let Some(op) = progress.pending {
             match runner.history.operations[op.0 as usize].outcome.as_ref()? {
                 Outcome::Ok(_) => (progress.failures, progress.has_succeeded) = (0, true),
@@ -63,8 +64,8 @@ impl Probe {
                     progress.failures += 1;
                     if progress.failures >= self.threshold {
                         let kind = if self.is_startup { "startup" } else { "liveness" };
-                        let (path, times) =
-                            (&self.path, words::counted(progress.failures, "times"));
+                        let path = &self.path;
+                        let times = words::counted(progress.failures, "times");
                         return Some(format!(
                             "its {kind} probe {path} failed {times}: {}",
                             error.trim()

@@ -119,7 +119,8 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
 
 /// Starts or stops a unit that is not etcd's.
 fn change_other(runner: &mut Runner<'_>, member: MemberIndex, verb: Verb, unit: &str) {
-    let (stopped, key) = (&mut runner.supervisors.stopped_units, (member, unit.to_owned()));
+    let stopped = &mut runner.supervisors.stopped_units;
+    let key = (member, unit.to_owned());
     if verb == Verb::Stop {
         stopped.insert(key);
     } else {

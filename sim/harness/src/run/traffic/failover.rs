@@ -85,8 +85,10 @@ mod tests {
 
     #[test]
     fn a_member_is_avoided_from_a_lost_connection_until_it_answers() {
-        let (mut failover, [n1, n2]) = (Failover::default(), [0, 1].map(MemberIndex));
-        let (put, get) = (Call::Put(Put::default()), Call::Range(Range::default()));
+        let mut failover = Failover::default();
+        let [n1, n2] = [0, 1].map(MemberIndex);
+        let put = Call::Put(Put::default());
+        let get = Call::Range(Range::default());
         let lost = Outcome::Unknown(LOST.to_owned());
         assert!(!failover.ended(n1, &put, &lost, Time::ZERO), "it may have been applied");
         assert!(failover.ended(n1, &get, &Outcome::Fail(LOST.to_owned()), Time::ZERO));

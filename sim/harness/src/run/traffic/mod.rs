@@ -283,7 +283,8 @@ impl Traffic {
         timeout: Option<Duration>,
         context: &mut ClientContext<'_>,
     ) -> OpId {
-        let (client, timeout) = (self.client_table.new_client(), timeout.unwrap_or(self.timeout));
+        let client = self.client_table.new_client();
+        let timeout = timeout.unwrap_or(self.timeout);
         let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Fault };
         invoke(&mut self.client_table, context, owner, client, member, call, timeout)
     }
@@ -400,7 +401,8 @@ impl Traffic {
         members: usize,
     ) -> bool {
         let Some(failover) = &mut self.client_table.failover else { return false };
-        let (outcome, now) = (ended.outcome.as_ref().expect("it has ended"), ended.completed);
+        let outcome = ended.outcome.as_ref().expect("it has ended");
+        let now = ended.completed;
         if !failover.ended(ended.member, &ended.call, outcome, now) {
             return false;
         }
@@ -429,7 +431,8 @@ impl Traffic {
                 && is_newest
             {
                 context.world.log_in(token, LoginScope::All);
-                let (user, password) = (user.clone(), password.clone());
+                let user = user.clone();
+                let password = password.clone();
                 self.login = Some(Login { user, password, is_asking: false, by: ended.id });
             } else if let Some(login) = &mut self.login {
                 login.is_asking = false;
@@ -449,7 +452,8 @@ impl Traffic {
             && !self.client_table.pending.iter().any(is_scripted_login)
         {
             login.is_asking = true;
-            let (user, password) = (login.user.clone(), login.password.clone());
+            let user = login.user.clone();
+            let password = login.password.clone();
             self.invoke_detached(
                 ended.member,
                 Call::Authenticate { user, password },
@@ -669,7 +673,8 @@ impl Session<'_, '_> {
         let Some(failover) = &mut self.client_table.failover else { return wanted };
         let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
         for member in failover.reconnects(self.context.world.now()) {
-            let (client, timeout) = (self.client_table.new_client(), Duration::from_secs(1));
+            let client = self.client_table.new_client();
+            let timeout = Duration::from_secs(1);
             invoke(
                 self.client_table,
                 self.context,
@@ -686,7 +691,8 @@ impl Session<'_, '_> {
     fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
         // A scrape is about its member.
         let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
-        let (owner, now) = (Owner::Slot { workload: self.index, slot }, self.now());
+        let owner = Owner::Slot { workload: self.index, slot };
+        let now = self.now();
         let is_watch = matches!(call, Call::Watch(_));
         let Slot { client, request: (due, deadline), ref login, .. } = self.slots[slot];
         let login = match (&call, login) {
@@ -734,7 +740,8 @@ impl Clients for Session<'_, '_> {
         if self.is_settling {
             return;
         }
-        let (now, own) = (self.now(), &mut self.slots[slot]);
+        let now = self.now();
+        let own = &mut self.slots[slot];
         assert!(!std::mem::replace(&mut own.is_busy, true), "a slot does one operation at a time");
         own.request = (own.schedule.due.take().unwrap_or(now).min(now), now.after(own.timeout));
         self.attempt(slot, member, call);
@@ -744,7 +751,8 @@ impl Clients for Session<'_, '_> {
         if self.pacing == Pacing::Arrivals {
             return;
         }
-        let (now, own) = (self.now(), &mut self.slots[slot]);
+        let now = self.now();
+        let own = &mut self.slots[slot];
         let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
         let drawn = own.turns.rest(now, mean, drawn);
         let at = match self.pacing == Pacing::Schedule && !self.is_settling {

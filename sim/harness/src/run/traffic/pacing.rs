@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_client_that_has_waited_owes_requests_and_catches_up() {
-        let (ms, step) = (|at: u64| Time(at * 1_000_000), Duration::from_millis(10));
+        let ms = |at: u64| Time(at * 1_000_000);
+        let step = Duration::from_millis(10);
         let mut schedule = Schedule::default();
         assert_eq!(schedule.rest(ms(0), step, step), ms(10));
         schedule.sent(OpId(0), ms(10));

@@ -192,7 +192,8 @@ impl Kubernetes {
 
     /// Schedules a slot's next operation after its role's usual pause.
     fn rest(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let (pace, compact) = (self.pace, self.compact);
+        let pace = self.pace;
+        let compact = self.compact;
         let bounds = match self.role(slot) {
             Role::Writer(_) => return pace.rest(slot, clients),
             Role::Informer(_) => (Duration::ZERO, Duration::from_millis(500)),
@@ -215,7 +216,9 @@ impl Workload for Kubernetes {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let (config, open, now) = (self.config.clone(), self.open, clients.now());
+        let config = self.config.clone();
+        let open = self.open;
+        let now = clients.now();
         let call = match self.role(slot) {
             Role::Writer(writer) => writer.call(&config, now, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(),

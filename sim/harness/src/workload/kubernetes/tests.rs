@@ -77,7 +77,9 @@ fn a_watch_begins_where_the_list_or_the_watch_before_ended() {
         for watched in &history.watched {
             messages.entry(watched.op).or_default().push(&watched.message);
         }
-        let (mut after_lists, mut after_watches, mut relists) = (0, 0, 0);
+        let mut after_lists = 0;
+        let mut after_watches = 0;
+        let mut relists = 0;
         for slot in 4..8 {
             for pair in of_slot(&history, slot).windows(2) {
                 let [before, next] = pair else { panic!("two") };

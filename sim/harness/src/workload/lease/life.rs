@@ -112,7 +112,8 @@ impl Life<'_> {
 
     /// Grants and attaches. Returns whether there is a second lease.
     fn begin(&mut self) -> bool {
-        let (ttl_s, is_automatic) = (self.ttl_s(), self.one_in(5));
+        let ttl_s = self.ttl_s();
+        let is_automatic = self.one_in(5);
         self.then(Act::Grant { ttl_s, is_automatic });
         if self.one_in(16) {
             self.then(Act::GrantAgain);

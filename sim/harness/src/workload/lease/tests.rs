@@ -99,7 +99,8 @@ fn a_lease_is_renewed_every_third_of_its_time_through_all_members() {
     let history = play("lease", &[("ttl", "6s")], 4_000, 0).history;
     let mut renewed: BTreeMap<i64, &Operation> = BTreeMap::new();
     let mut members = BTreeSet::new();
-    let (mut thirds, mut brinks) = (0, 0);
+    let mut thirds = 0;
+    let mut brinks = 0;
     for operation in &history.operations {
         let Some(&Body::LeaseKeepAlive { id, ttl_s }) = body(operation) else { continue };
         members.insert(operation.member);

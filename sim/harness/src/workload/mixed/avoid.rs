@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn a_deletion_of_all_keys_spares_the_anchor() {
         let from = |key: &str| {
-            let (key, range_end) = (Blob::text(key), Blob::text("\0"));
+            let key = Blob::text(key);
+            let range_end = Blob::text("\0");
             Call::DeleteRange(DeleteRange { key, range_end, prev_kv: false })
         };
         let avoid = Avoid::of(&[EMPTY_STORE.to_owned()]);

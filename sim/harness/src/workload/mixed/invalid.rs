@@ -44,7 +44,8 @@ impl Draft<'_> {
         let key = self.pool.absent_key();
         let keeps_value = self.stream.below(2) == 0;
         let value = if keeps_value { Blob::default() } else { self.value() };
-        let (ignore_value, ignore_lease) = (keeps_value, !keeps_value);
+        let ignore_value = keeps_value;
+        let ignore_lease = !keeps_value;
         Call::Put(Put { key, value, ignore_value, ignore_lease, ..Put::default() })
     }
 
@@ -56,7 +57,8 @@ impl Draft<'_> {
     }
 
     fn put_and_deleted(&mut self) -> Call {
-        let ((key, range_end), put) = (self.pool.all(), self.plain_put());
+        let (key, range_end) = self.pool.all();
+        let put = self.plain_put();
         let delete = DeleteRange { key, range_end, prev_kv: false };
         self.conflict(TxnOp::DeleteRange(delete), TxnOp::Put(put))
     }

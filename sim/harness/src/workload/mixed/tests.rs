@@ -311,7 +311,8 @@ fn failed_reads_are_retried_and_writes_are_not() {
             let is_over = matches!(before.outcome, Some(Outcome::Ok(_)));
             repeated += usize::from(!is_over && before.call == after.call);
         } else if matches!(before.outcome, Some(Outcome::Unknown(_))) {
-            let (key, range_end) = (Blob::text("m"), Blob::text("n"));
+            let key = Blob::text("m");
+            let range_end = Blob::text("n");
             let overview = Call::Range(Range { key, range_end, ..Range::default() });
             assert_eq!(after.call, overview, "after {:?}", before.call);
         }
@@ -321,7 +322,8 @@ fn failed_reads_are_retried_and_writes_are_not() {
 
 #[test]
 fn the_workload_is_deterministic() {
-    let (first, second) = (play("mixed", &[], 2_000, 300), play("mixed", &[], 2_000, 300));
+    let first = play("mixed", &[], 2_000, 300);
+    let second = play("mixed", &[], 2_000, 300);
     assert_eq!(first.history, second.history);
     assert!(first.model.revision() > 300);
 }

@@ -216,7 +216,8 @@ impl Workload for WatchWorkload {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let (pool, config) = (self.pool.clone(), self.config);
+        let pool = self.pool.clone();
+        let config = self.config;
         let call = match self.role(slot) {
             Role::Writer(writer) => writer.call(&pool, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(clients.stream(slot)),

@@ -93,7 +93,8 @@ fn avoided_options_are_never_used() {
 #[test]
 fn a_watch_resumes_after_the_last_complete_revision() {
     let history = play("watch", &[("rate", "50/s")], 12_000, 500).history;
-    let (mut after_events, mut after_breaks) = (0, 0);
+    let mut after_events = 0;
+    let mut after_breaks = 0;
     for of_slot in watches(&history, WRITERS + WATCHERS) {
         for pair in of_slot.windows(2) {
             let [(before, requested, messages), (_, next, _)] = pair else { panic!("two") };
@@ -146,7 +147,10 @@ fn writers_change_keys_one_by_one_and_together_and_are_never_refused() {
     let history = play("watch", &[], 4_000, 0).history;
     let writes =
         history.operations.iter().filter(|op| op.client.0 % (WRITERS + WATCHERS) < WRITERS);
-    let (mut puts, mut deletes, mut txns, mut large) = (0, 0, 0, 0);
+    let mut puts = 0;
+    let mut deletes = 0;
+    let mut txns = 0;
+    let mut large = 0;
     let mut values = BTreeSet::new();
     let mut write = |put: &Put| {
         assert!(values.insert(put.value.clone()), "{:?} is written twice", put.value);

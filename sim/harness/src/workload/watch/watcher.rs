@@ -174,9 +174,13 @@ fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
         _ => valid_span(pool, stream),
     };
     let mut one_in = |n: u64| stream.below(n) == 0;
-    let (progress_notify, prev_kv, fragment) = (one_in(3), one_in(2), one_in(4));
-    let (no_put, no_delete) = (one_in(12), one_in(12));
-    let (asks, is_slow) = (one_in(2), one_in(6));
+    let progress_notify = one_in(3);
+    let prev_kv = one_in(2);
+    let fragment = one_in(4);
+    let no_put = one_in(12);
+    let no_delete = one_in(12);
+    let asks = one_in(2);
+    let is_slow = one_in(6);
     let request_progress_ms = if asks { stream.within(50..=500) } else { 0 };
     let drain_bytes_per_s = if is_slow { config.slow } else { 0 };
     let require_leader = stream.chance_per_10k(config.require_leader_per_10k);

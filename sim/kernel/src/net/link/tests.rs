@@ -12,7 +12,8 @@ fn quality(low_ms: u64, high_ms: u64) -> LinkQuality {
 }
 
 fn links(hosts: usize) -> Links {
-    let (mut links, names) = (Links::default(), ["a", "b", "c", "d"]);
+    let mut links = Links::default();
+    let names = ["a", "b", "c", "d"];
     for count in 1..=hosts {
         links.add_host(&Streams::new(7), &names[..count], |_| quality(1, 3));
     }

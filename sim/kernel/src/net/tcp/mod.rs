@@ -324,12 +324,14 @@ impl<M, T> Kernel<M, T> {
         wrap: impl Fn(C) -> M,
     ) {
         let [socket, peer] = self.network.connections.owned(id);
-        let (from, to) = (socket.host, peer.host);
+        let from = socket.host;
+        let to = peer.host;
         let link = self.network.links.get_mut(from, to);
         if socket.state != TcpState::Established || link.is_cut || !socket.unsent.is_empty() {
             return self.send(id, wrap(content), bytes);
         }
-        let (detour, duplicate) = (link.detour(), link.duplicate());
+        let detour = link.detour();
+        let duplicate = link.duplicate();
         // Only the messages that keep their place take up the window.
         if let Some(delay) = duplicate {
             self.send_aside(id, wrap(content.clone()), delay);
@@ -428,7 +430,9 @@ impl<M, T> Kernel<M, T> {
     /// Sends a message outside the order of its connection.
     fn send_aside(&mut self, id: SocketId, message: M, delay: u64) {
         let [socket, peer] = self.network.connections.owned(id);
-        let (from, to, earliest) = (socket.host, peer.host, socket.last_arrival);
+        let from = socket.host;
+        let to = peer.host;
+        let earliest = socket.last_arrival;
         let at = self.departure(from) + self.network.links.get_mut(from, to).latency();
         let segment = Scheduled::Segment(id.peer(), Segment::Message(message, 0));
         self.queue.push(at.max(earliest) + delay, segment);
@@ -443,7 +447,8 @@ impl<M, T> Kernel<M, T> {
         let network = &mut self.network;
         let [socket, _] =
             network.connections.pair(id).filter(|it| it[0].state != TcpState::Closed)?;
-        let (here, dialer) = (socket.host, socket.process);
+        let here = socket.host;
+        let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
         let there = binding.map_or(here, |it| self.hosts[it.host.0].machine);
         let [socket, peer] = network.connections.owned(id);

@@ -16,7 +16,8 @@ pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
         _ => None,
     });
     let written: BTreeMap<i64, Time> = written.collect();
-    let (mut created, mut took) = (BTreeMap::new(), Vec::new());
+    let mut created = BTreeMap::new();
+    let mut took = Vec::new();
     for watched in history.watched.iter().filter(|it| it.at < period.end) {
         let since = *created.entry(watched.op).or_insert(watched.at);
         let requested = watched.message.events.iter();

@@ -31,7 +31,8 @@ async fn take_turns<S: Simulator>(
     mut etcd: Client,
     first: u64,
 ) -> HostResult {
-    let (mut random, began) = (cluster.random(), S::now());
+    let mut random = cluster.random();
+    let began = S::now();
     for number in (first..SECONDS * 100).step_by(4) {
         let due = began + Duration::from_millis(number * 10);
         S::sleep(due.saturating_duration_since(S::now())).await;
@@ -55,7 +56,8 @@ struct Cost {
 impl Cost {
     fn add(&mut self, run: impl FnOnce() -> RunRecord) {
         let cpu = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
-        let (began, record) = (cpu(), run());
+        let began = cpu();
+        let record = run();
         self.cpu += (cpu() - began).as_secs_f64();
         assert_eq!(record.verdict, Verdict::Passed);
         self.simulated += Duration::from_nanos(record.simulated_ns).as_secs_f64();
@@ -63,7 +65,8 @@ impl Cost {
     }
 
     fn report(&self, name: &str) {
-        let (speed, rate) = (self.simulated / self.cpu, self.operations / self.simulated);
+        let speed = self.simulated / self.cpu;
+        let rate = self.operations / self.simulated;
         println!("{name}: {speed:.0} simulated s per CPU s, at {rate:.0} calls a second");
     }
 }

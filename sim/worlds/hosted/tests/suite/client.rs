@@ -34,12 +34,14 @@ impl Client {
         A: prost::Message + Default + 'static,
     {
         self.ready().await?;
-        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::<Q, A>::default());
+        let path = PathAndQuery::from_static(path);
+        let codec = ProstCodec::<Q, A>::default();
         self.0.unary(Request::new(request), path, codec).await.map(Response::into_inner)
     }
 
     pub async fn put(&mut self, key: &str, value: &str) -> Result<i64, Status> {
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
+        let key = key.to_owned().into();
+        let value = value.to_owned().into();
         let request = pb::PutRequest { key, value, ..pb::PutRequest::default() };
         let answer: pb::PutResponse = self.call("/etcdserverpb.KV/Put", request).await?;
         Ok(answer.header.unwrap_or_default().revision)

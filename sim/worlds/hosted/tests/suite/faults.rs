@@ -38,7 +38,8 @@ pub async fn find_leader(cluster: &Cluster) -> (String, Vec<String>) {
 /// Three clients that read and write one key for eight seconds.
 pub fn register(sim: &mut Sim, cluster: &Cluster) {
     for name in ["a", "b", "c"] {
-        let (mut client, mut random) = (Client::new(cluster), cluster.random());
+        let mut client = Client::new(cluster);
+        let mut random = cluster.random();
         let work = async move {
             for number in 0.. {
                 sleep(Duration::from_millis(random.below(100))).await;
@@ -89,8 +90,8 @@ fn acknowledged_writes_survive_a_power_loss() {
 fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
     let client = async |cluster: Cluster| {
         let (leader, others) = find_leader(&cluster).await;
-        let (mut old, mut other) =
-            (Client::of(&cluster, &leader), Client::of(&cluster, &others[0]));
+        let mut old = Client::of(&cluster, &leader);
+        let mut other = Client::of(&cluster, &others[0]);
         old.put("key", "before").await?;
         cluster.inject("cut leader | rest")?;
         assert_eq!(old.get("key").await.unwrap_err().code(), Code::DeadlineExceeded);
@@ -122,7 +123,8 @@ fn a_channel_leaves_a_member_that_has_lost_its_power() {
 fn a_member_that_was_down_is_sent_a_snapshot() {
     let client = async |cluster: Cluster| {
         let (leader, others) = find_leader(&cluster).await;
-        let (mut client, late) = (Client::of(&cluster, &leader), &*others[0]);
+        let mut client = Client::of(&cluster, &leader);
+        let late = &*others[0];
         cluster.inject(&format!("kill {late}"))?;
         let value = "v".repeat(1 << 16);
         for number in 0..20 {
@@ -146,7 +148,8 @@ fn a_member_that_was_down_is_sent_a_snapshot() {
 fn a_stalled_watcher_blocks_no_writes_and_misses_no_events() {
     const EVENTS: usize = 100;
     let client = async |cluster: Cluster| {
-        let (mut watcher, mut writer) = (Client::new(&cluster), Client::new(&cluster));
+        let mut watcher = Client::new(&cluster);
+        let mut writer = Client::new(&cluster);
         retry(async || writer.put("other", "value").await).await;
         let create = pb::WatchCreateRequest { key: "key".into(), ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

@@ -150,12 +150,14 @@ mod tests {
                     });
                     all.collect()
                 };
-                let (before, after) = (rows(&before), rows(&after));
+                let before = rows(&before);
+                let after = rows(&after);
                 let differing: Vec<usize> =
                     (0..before.len()).filter(|at| before[*at] != after[*at]).collect();
                 let [at] = differing[..] else { panic!("{} rows differ", differing.len()) };
                 let pair = |row: &(_, _, bytes::Bytes)| KeyValue::decode(row.2.clone()).unwrap();
-                let (before, after) = (pair(&before[at]), pair(&after[at]));
+                let before = pair(&before[at]);
+                let after = pair(&after[at]);
                 assert_eq!(before.key, after.key);
                 assert_eq!(before.value, "new".repeat(30), "the newest");
                 let bits = before.value.iter().zip(&after.value).map(|(a, b)| (a ^ b).count_ones());
@@ -168,13 +170,15 @@ mod tests {
     fn leased_values_are_damaged_only_if_there_are_no_others() {
         let row = |main: u64, key: &str, lease: i64| {
             let row_key = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
-            let (key, value) = (key.as_bytes().to_vec().into(), b"value".to_vec().into());
+            let key = key.as_bytes().to_vec().into();
+            let value = b"value".to_vec().into();
             let pair = KeyValue { key, value, lease, ..KeyValue::default() };
             BucketChange::put(bucket::KEY, row_key, pair.encode_to_vec())
         };
         let rotten = |rows: Vec<BucketChange>, seed: u64| {
             let disk = committed([rows]);
-            let (before, after) = (image(&disk), image(&harmed(&disk, seed, FileDamage::RotValue)));
+            let before = image(&disk);
+            let after = image(&harmed(&disk, seed, FileDamage::RotValue));
             let rows = |image: &DatabaseImage| {
                 let key = image.buckets().find(|(name, _)| *name == bucket::KEY);
                 key.expect("there are keys")

@@ -105,7 +105,8 @@ impl VirtualDisk {
         {
             return None;
         }
-        let (mut offset, mut lost) = (0, Vec::new());
+        let mut offset = 0;
+        let mut lost = Vec::new();
         match damaging_change(harm, &bytes, |below| self.draw(below))? {
             Change::Flip { offset: at, mask } => {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);

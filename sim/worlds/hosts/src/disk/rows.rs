@@ -183,7 +183,8 @@ impl<'a> Database<'a> {
 
     /// Visits the leaf pages below a page, in order.
     fn walk(&self, root: u64, visit: &mut dyn FnMut(usize)) {
-        let (mut seen, mut waiting) = (BTreeSet::new(), vec![root]);
+        let mut seen = BTreeSet::new();
+        let mut waiting = vec![root];
         while let Some(page) = waiting.pop() {
             if page >= self.high_water || !seen.insert(page) {
                 continue;

@@ -61,14 +61,16 @@ impl VirtualDisk {
 
     /// The offset just after each non-empty record of a segment, in order.
     fn record_ends(&self, path: &Path) -> impl Iterator<Item = u64> {
-        let (len, mut at) = (self.extent(path).map_or(0, |(len, _)| len), 0);
+        let len = self.extent(path).map_or(0, |(len, _)| len);
+        let mut at = 0;
         std::iter::from_fn(move || {
             let mut frame = [0; FRAME as usize];
             if self.peek(path, at, &mut frame) < frame.len() {
                 return None;
             }
             let frame = u64::from_le_bytes(frame);
-            let (length, padding) = (frame & ((1 << 56) - 1), frame >> 56 & 7);
+            let length = frame & ((1 << 56) - 1);
+            let padding = frame >> 56 & 7;
             let end = at.checked_add(FRAME)?.checked_add(length)?;
             at = end + padding;
             (length > 0 && end <= len).then_some(end)

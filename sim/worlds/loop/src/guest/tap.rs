@@ -35,7 +35,8 @@ pub(super) struct Tap<'a> {
 
 impl Tap<'_> {
     fn send_raft(&mut self, to: MemberId, message: RaftMessage, node: &mut Context<'_>) {
-        let (index, kind) = (self.probe.index, message.kind());
+        let index = self.probe.index;
+        let kind = message.kind();
         let crash = self.world.count_message(index, kind);
         if crash.is_some() {
             self.end = Some(End::Crash);
@@ -68,8 +69,8 @@ impl Tap<'_> {
         match self.world.options.wire {
             Wire::Messages => Some(OpId(own)),
             Wire::Bytes => {
-                let (socket, all) =
-                    (self.sockets.client(connection)?, &self.world.testbed.connections);
+                let socket = self.sockets.client(connection)?;
+                let all = &self.world.testbed.connections;
                 [own, 0].iter().find_map(|stream| all.operations.get(&(socket, *stream)).copied())
             }
         }
@@ -96,7 +97,8 @@ impl Transport for Tap<'_> {
 
     fn on_disk_event(&mut self, event: DiskEvent, node: &mut Context<'_>) {
         if let DiskEvent::Send { to, message, .. } = &event {
-            let (index, kind) = (self.probe.index, message.kind());
+            let index = self.probe.index;
+            let kind = message.kind();
             match self.world.count_message(index, kind) {
                 Some(Side::Before) => return self.end = Some(End::Crash),
                 Some(Side::Within | Side::After) => {

@@ -80,7 +80,8 @@ impl TypedClients {
             }
             ClientFrame::Begin(name, Shape::Stream(kind, message), options, _) => {
                 self.calls.insert(name, OpenCall { socket, is_stream: true });
-                let (id, window_bytes) = (stream(name), world.options.client_window_bytes);
+                let id = stream(name);
+                let window_bytes = world.options.client_window_bytes;
                 node.submit(Input::StreamOpen { id, kind, options, window_bytes });
                 node.submit(Input::StreamMessage { id, message });
             }

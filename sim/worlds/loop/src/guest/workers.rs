@@ -96,7 +96,8 @@ impl Workers {
     /// Starts a job. If it fails, the node is told at once, and no other job follows.
     pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
         let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
-        let (host, began) = (host_of(self.index), world.now());
+        let host = host_of(self.index);
+        let began = world.now();
         if node.core.exit().is_some() {
             return;
         }
@@ -140,14 +141,16 @@ impl Workers {
     }
 
     fn open(&mut self, world: &mut Shared, node: &Node) -> Result<WorkerState, OpenError> {
-        let (config, disk) = (node.core.config(), world.disk(self.index));
+        let config = node.core.config();
+        let disk = world.disk(self.index);
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         // A database that cannot be opened at all is rejected below.
         let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
         let engine = has_database.then_some(world.options.engine);
         let damage = engine.and_then(|it| it.check(&disk.fork(0), &format!("{snap_dir}/db")).ok());
         world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
-        let (engine, wal) = (world.options.engine, world.options.wal);
+        let engine = world.options.engine;
+        let wal = world.options.wal;
         let (files, mut lines): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
         let opened =
             open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
@@ -181,9 +184,11 @@ impl Workers {
     }
 
     fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
-        let (name, changes) = (job.name(), self.changes(world));
+        let name = job.name();
+        let changes = self.changes(world);
         let log = self.log.as_mut().expect("a process opens its log before it writes");
-        let (done, lines) = (log.perform(job)?, log.take_lines());
+        let done = log.perform(job)?;
+        let lines = log.take_lines();
         self.observe_job(world, (Lane::Log, name), changes, lines);
         if matches!(done, LogDone::Purged) {
             self.count_logs(&world.disk(self.index), &world.testbed.hosts[self.index].dirs);
@@ -196,10 +201,12 @@ impl Workers {
         world: &mut Shared,
         job: DatabaseJob,
     ) -> Result<WorkerState, Failure> {
-        let (name, changes) = (job.name(), self.changes(world));
+        let name = job.name();
+        let changes = self.changes(world);
         self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
         let worker = self.database.as_mut().expect("a process opens its database before it writes");
-        let (done, lines) = (worker.perform(job)?, worker.take_lines());
+        let done = worker.perform(job)?;
+        let lines = worker.take_lines();
         self.observe_job(world, (Lane::Database, name), changes, lines);
         if matches!(done, DatabaseDone::Purged) {
             let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
@@ -230,7 +237,8 @@ impl Workers {
         if operations > 0
             && let Some(name) = self.transitions.note(lane, name)
         {
-            let (at, member) = (world.now(), self.index);
+            let at = world.now();
+            let member = self.index;
             world.observer.transition(DiskTransition { at, member, name, operations });
         }
     }

@@ -97,7 +97,8 @@ impl Ledger {
         let log = WatchedLog::found(image, before);
         let mut watched = Watched { cluster: old.cluster, ..Watched::default() };
         if let Some(image) = image {
-            let (snapshot, last) = (image.snapshot.index, log.staged().last());
+            let snapshot = image.snapshot.index;
+            let last = log.staged().last();
             // Different WAL metadata means a new member.
             let is_same = image.metadata == old.metadata;
             watched.is_damaged = is_same && old.is_damaged;

@@ -47,7 +47,8 @@ impl LogSummary {
             if one != two {
                 break;
             }
-            let (ends, others) = (end(self, at), end(other, at));
+            let ends = end(self, at);
+            let others = end(other, at);
             common = ends.min(others);
             if ends != others {
                 break;
@@ -228,7 +229,8 @@ impl WatchedLog {
 
     fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<LogSummary>) {
         let before = before.unwrap_or_else(|| LogSummary::bare(mark));
-        let (same, last) = (self.staged.common(&before), self.staged.last);
+        let same = self.staged.common(&before);
+        let last = self.staged.last;
         if same < last {
             self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
         }
@@ -249,17 +251,20 @@ impl WatchedLog {
         if chunk.last != 0 {
             let last = self.staged.last;
             if chunk.first <= last {
-                let (first, term) = (chunk.first, chunk.term);
+                let first = chunk.first;
+                let term = chunk.term;
                 self.unreported.push(Written::Replaced { first, last, term });
             }
             self.staged.truncate(chunk.first);
-            let (runs, changes) = (self.staged.runs.len(), self.staged.changes.len());
+            let runs = self.staged.runs.len();
+            let changes = self.staged.changes.len();
             self.staged.append(&chunk);
             self.record_runs(runs);
             for at in changes..self.staged.changes.len() {
                 let index = self.staged.changes[at];
                 let before = if at == 0 { 0 } else { self.staged.changes[at - 1] };
-                let (term, applied) = (self.staged.term(index), self.applied);
+                let term = self.staged.term(index);
+                let applied = self.applied;
                 self.unreported.push(Written::Change { index, term, before, applied });
             }
         }

@@ -32,7 +32,8 @@ mod tests {
 
     #[test]
     fn each_transition_within_a_lane_is_named_once() {
-        let (log, database) = (Lane::Log, Lane::Database);
+        let log = Lane::Log;
+        let database = Lane::Database;
         let jobs = [(log, "log"), (log, "log"), (database, "install"), (log, "save"), (log, "log")];
         let mut transitions = Transitions::default();
         let all = jobs.iter().chain(&jobs).filter_map(|(lane, job)| transitions.note(*lane, job));

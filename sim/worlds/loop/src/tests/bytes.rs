@@ -42,7 +42,8 @@ fn requests_answers_and_refusals_survive_their_encoding() {
 fn a_response_cut_off_mid_frame_is_lost() {
     let mut world = serving();
     ask(&mut world, 0, N1, &put("k", &"v".repeat(LARGE)));
-    let (from, to) = (End::Member(N1), End::Clients);
+    let from = End::Member(N1);
+    let to = End::Clients;
     let quality = LinkQuality { bandwidth: 500_000, ..LinkQuality::LAN };
     let narrow = NetworkFault::Quality { from, to, quality };
     world.inject(Fault::Network(narrow)).expect("there is such a member");

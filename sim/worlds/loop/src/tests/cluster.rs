@@ -147,7 +147,8 @@ fn another_member_leads_when_the_leader_is_killed_and_cut_off() {
     run(&mut world, 3_000);
     for other in MemberIndex::below(3).filter(|other| *other != second) {
         for (from, to) in [(second, other), (other, second)] {
-            let (from, to) = (End::Member(from), End::Member(to));
+            let from = End::Member(from);
+            let to = End::Member(to);
             let cut = NetworkFault::Cut { from, to, class: MessageClass::All };
             world.inject(Fault::Network(cut)).expect("there are such members");
         }

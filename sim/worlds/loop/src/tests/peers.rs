@@ -56,7 +56,8 @@ fn only_typed_raft_messages_are_duplicated_and_no_proposal_is() {
     on_both_wires(3, |world| {
         let leader = leader(world);
         let follower = next(leader);
-        let (from, to) = (End::Member(follower), End::Member(leader));
+        let from = End::Member(follower);
+        let to = End::Member(leader);
         let quality = LinkQuality { duplicate_per_10k: 10_000, ..LinkQuality::LAN };
         world
             .inject(Fault::Network(NetworkFault::Quality { from, to, quality }))

@@ -149,7 +149,8 @@ impl ExternalWorld {
             is_dirty: false,
         };
         let revision = world.greet().map_err(WorldError::Harness)?;
-        let (watch, revisions) = (Err(Time::ZERO), BTreeSet::new());
+        let watch = Err(Time::ZERO);
+        let revisions = BTreeSet::new();
         world.observer = checked.then_some(Observer {
             watch,
             next: revision + 1,
@@ -260,7 +261,8 @@ impl ExternalWorld {
     }
 
     fn completed(&mut self, op: OpId, mut outcome: Outcome) {
-        let (now, is_login) = (self.now(), self.logging_in.take_if(|it| *it == op).is_some());
+        let now = self.now();
+        let is_login = self.logging_in.take_if(|it| *it == op).is_some();
         match &mut outcome {
             Outcome::Ok(reply) if is_login => self.take_token(reply),
             Outcome::Ok(reply) if op.0 < OWN_MIN => {
@@ -329,7 +331,8 @@ impl ExternalWorld {
         let list = Call::Range(Range { key, range_end, ..Range::default() });
         let Body::Range(found) = self.ask(&list, Duration::ZERO)?.body else { return Ok(()) };
         for kv in found.kvs {
-            let (key, target) = (kv.key, Target::Mod(kv.mod_revision));
+            let key = kv.key;
+            let target = Target::Mod(kv.mod_revision);
             let compare = Compare {
                 key: key.clone(),
                 range_end: Blob::default(),
@@ -386,7 +389,8 @@ impl World for ExternalWorld {
         let mut own = self.observer.take().map(|it| it.revisions).unwrap_or_default();
         let replies = history.operations.iter().filter_map(|it| it.reply());
         own.extend(replies.filter(|it| has_written(it)).map(|it| it.header.revision));
-        let (prefix, revisions) = (self.namespace.prefix.clone(), renumber(history, &own));
+        let prefix = self.namespace.prefix.clone();
+        let revisions = renumber(history, &own);
         history.external = Some(External { prefix, revisions, gap, unanswered: Vec::new() });
     }
 

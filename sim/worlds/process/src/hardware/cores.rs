@@ -22,7 +22,8 @@ impl Cores {
         let own = sched_getaffinity(None)?;
         let free = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|core| own.is_set(*core)));
         if count >= free.len() {
-            let (wanted, all) = (count + taken, free.len() + taken);
+            let wanted = count + taken;
+            let all = free.len() + taken;
             let what =
                 format!("members ask for {wanted} cores and clients need one, but there are {all}");
             return Err(io::Error::other(what));

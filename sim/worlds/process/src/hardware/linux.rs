@@ -65,7 +65,8 @@ impl Hardware {
 
     fn apply(&mut self) -> io::Result<()> {
         let DiskModel { sync, bandwidth, iops, .. } = self.faults.over(&self.usual);
-        let (is_serial, is_limited) = (self.faults.sync.is_some(), bandwidth.or(iops).is_some());
+        let is_serial = self.faults.sync.is_some();
+        let is_limited = bandwidth.or(iops).is_some();
         if let Some(syncs) = &self.syncs {
             syncs.set(sync.map(|time| Delay {
                 time,

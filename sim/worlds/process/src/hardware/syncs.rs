@@ -72,7 +72,8 @@ impl SlowSyncs {
         mut spawn: impl FnMut() -> io::Result<Child> + Send + 'static,
     ) -> io::Result<Child> {
         self.current = Arc::new(());
-        let (shared, wanted) = (Arc::clone(&self.shared), Arc::downgrade(&self.current));
+        let shared = Arc::clone(&self.shared);
+        let wanted = Arc::downgrade(&self.current);
         let (sender, started) = mpsc::channel();
         std::thread::Builder::new().name("syncs".to_owned()).spawn(
             move || match install_filter() {
@@ -152,7 +153,8 @@ fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
         if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit)) == Ok(1)
             && let Some(id) = receive(listener)
         {
-            let (now, Shared { delay, delayed }) = (Instant::now(), &mut *lock(shared));
+            let now = Instant::now();
+            let Shared { delay, delayed } = &mut *lock(shared);
             *delayed += u64::from(delay.is_some());
             waiting.insert(delay.as_ref().map_or((now, id, true), |delay| {
                 let before =

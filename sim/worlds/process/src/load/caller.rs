@@ -25,7 +25,8 @@ impl Caller {
     pub(crate) fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Caller> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
-        let (tls, channel) = (tls.map(Tls::session), Channel::new(WINDOW_BYTES));
+        let tls = tls.map(Tls::session);
+        let channel = Channel::new(WINDOW_BYTES);
         Ok(Caller { socket, tls, channel, buffer: vec![0; 1 << 16] })
     }
 
@@ -48,7 +49,8 @@ impl Caller {
 
     /// Writes pending output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        let (plain, mut records) = (self.channel.take_output(), Vec::new());
+        let plain = self.channel.take_output();
+        let mut records = Vec::new();
         let Some(tls) = &mut self.tls else { return self.socket.write_all(&plain) };
         tls.encrypt(&plain, &mut records)?;
         self.socket.write_all(&records)
@@ -60,7 +62,8 @@ impl Caller {
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));
         }
-        let (mut all, mut plain) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut plain = Vec::new();
         let received = match &mut self.tls {
             Some(tls) => tls.decrypt(&self.buffer[..size], &mut plain).map(|()| &plain[..])?,
             None => &self.buffer[..size],

@@ -97,7 +97,8 @@ pub struct ApiServer {
 }
 
 fn key(number: usize) -> Bytes {
-    let (kind, namespace) = (KINDS[number % KINDS.len()], number / KINDS.len() % 100);
+    let kind = KINDS[number % KINDS.len()];
+    let namespace = number / KINDS.len() % 100;
     let name = (number as u64 * STRIDE) as u32;
     format!("/registry/{kind}/namespace-{namespace:03}/object-{name:08x}-{number}").into()
 }
@@ -199,7 +200,8 @@ impl ApiServer {
     fn maintain(&mut self, phase: Phase) -> io::Result<()> {
         match phase {
             Phase::Save => {
-                let (request, mut left) = (pb::SnapshotRequest {}, u64::MAX);
+                let request = pb::SnapshotRequest {};
+                let mut left = u64::MAX;
                 let note = |it: pb::SnapshotResponse| left = it.remaining_bytes;
                 self.ask("/etcdserverpb.Maintenance/Snapshot", &request, note)?;
                 expect("bytes of the snapshot are left", left, 0)
@@ -210,15 +212,16 @@ impl ApiServer {
                 self.ask("/etcdserverpb.KV/Compact", &request, |_: pb::CompactionResponse| {})
             }
             _ => {
-                let (method, request) =
-                    ("/etcdserverpb.Maintenance/Defragment", pb::DefragmentRequest {});
+                let method = "/etcdserverpb.Maintenance/Defragment";
+                let request = pb::DefragmentRequest {};
                 self.ask(method, &request, |_: pb::DefragmentResponse| {})
             }
         }
     }
 
     fn list_pages(&mut self) -> io::Result<usize> {
-        let (mut request, mut found) = (pb::RangeRequest { limit: PAGE, ..pods() }, 0);
+        let mut request = pb::RangeRequest { limit: PAGE, ..pods() };
+        let mut found = 0;
         loop {
             let mut page = pb::RangeResponse::default();
             self.ask(RANGE, &request, |answer| page = answer)?;
@@ -248,15 +251,16 @@ impl ApiServer {
     /// Puts an object if it is unchanged, and otherwise reads it.
     fn update(&self, number: usize) -> pb::TxnRequest {
         let seed = number + self.writes as usize;
-        let (at, bytes) =
-            (seed * 7_919 % (self.noise.len() - 8_192), 2_048 + seed * 104_729 % 6_144);
-        let (key, revision) = (key(number), self.revisions[number]);
+        let at = seed * 7_919 % (self.noise.len() - 8_192);
+        let bytes = 2_048 + seed * 104_729 % 6_144;
+        let key = key(number);
+        let revision = self.revisions[number];
         let lease = if KINDS[number % KINDS.len()] == "events" { LEASE } else { 0 };
         let value = self.noise.slice(at..at + bytes);
         let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
-        let (target, target_union) =
-            (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision)));
+        let target = CompareTarget::Mod.into();
+        let target_union = Some(TargetUnion::ModRevision(revision));
         let op = |request| pb::RequestOp { request: Some(request) };
         pb::TxnRequest {
             compare: vec![pb::Compare { key, target, target_union, ..Default::default() }],
@@ -306,10 +310,13 @@ impl ApiServer {
         request: impl Fn(&ApiServer, usize) -> Q,
         take: impl Fn(&mut ApiServer, usize, A) -> io::Result<()>,
     ) -> io::Result<Vec<u64>> {
-        let (mut numbers, mut waiting, mut latencies) = (0..count, BTreeMap::new(), Vec::new());
+        let mut numbers = 0..count;
+        let mut waiting = BTreeMap::new();
+        let mut latencies = Vec::new();
         while latencies.len() < count {
             for number in numbers.by_ref().take(WRITERS - waiting.len()) {
-                let (index, message) = (number % CONNECTIONS, framed(&request(self, number)));
+                let index = number % CONNECTIONS;
+                let message = framed(&request(self, number));
                 let stream = self.callers[index].call(method, &message);
                 waiting.insert((index, stream), (number, Instant::now()));
             }

@@ -129,7 +129,8 @@ impl Clients {
             answered: VecDeque::new(),
             events: BTreeMap::new(),
         };
-        let (key, range_end) = ("key".into(), "kez".into());
+        let key = "key".into();
+        let range_end = "kez".into();
         let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
         let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         for index in indices.take(watchers) {
@@ -150,7 +151,9 @@ impl Clients {
     pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Latencies> {
         let Load { ask, pace, time, calls_max, keys, .. } = self.load;
         let mut report_at = Instant::now() + PROGRESS;
-        let (began, mut calls, mut latencies) = (Instant::now(), 0, Latencies::default());
+        let began = Instant::now();
+        let mut calls = 0;
+        let mut latencies = Latencies::default();
         let mut arrivals = if let Pace::Open(rate) = pace {
             Some(Arrivals::new((rate, rate), Time::ZERO))
         } else {
@@ -182,7 +185,8 @@ impl Clients {
                 return Ok(latencies);
             }
             self.exchange(next)?;
-            let (now, seen) = (Instant::now(), self.events.values().copied().min());
+            let now = Instant::now();
+            let seen = self.events.values().copied().min();
             while seen.is_none_or(|seen| latencies.len() < seen as u64)
                 && let Some((index, due)) = self.answered.pop_front()
             {

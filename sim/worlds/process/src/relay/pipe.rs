@@ -45,9 +45,10 @@ pub struct Ends {
 pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let mut draws = Streams::new(ends.number).stream(&format!("relay/{way}"));
     let Ok(mut source) = ends.source.try_clone() else { return };
-    let (number, tap) =
-        (ends.number, shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests)));
-    let (link, (send, receive)) = (ends.link, sync_channel(UNDER_WAY));
+    let number = ends.number;
+    let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
+    let link = ends.link;
+    let (send, receive) = sync_channel(UNDER_WAY);
     let writer = {
         let shared = Arc::clone(shared);
         std::thread::spawn(move || write(ends, &receive, &shared))

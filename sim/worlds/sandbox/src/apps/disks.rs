@@ -24,7 +24,8 @@ impl Databases {
     /// The databases that are new on a disk, with their paths, except in the directory `in_use`.
     /// A snapshot precedes what was restored from it.
     pub fn find_new(&mut self, disk: &Disk, in_use: Option<&str>) -> Vec<(String, Database)> {
-        let (mut found, mut paths) = (Vec::new(), disk.names(""));
+        let mut found = Vec::new();
+        let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
             let mut meta = [0; 8192];
             disk.peek(&path, 0, &mut meta);

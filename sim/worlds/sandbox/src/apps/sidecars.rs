@@ -88,7 +88,8 @@ impl<W: OnKernel> WithApps<W> {
 
     /// Handles an event if it is part of a command, and otherwise returns it.
     pub(super) fn receive_command(&mut self, app: MemberIndex, event: Event) -> Option<Event> {
-        let (kernel, commands) = (&mut self.inner.testbed_mut().kernel, &mut self.commands);
+        let kernel = &mut self.inner.testbed_mut().kernel;
+        let commands = &mut self.commands;
         let socket = if let Event::Accepted(it) = event { Some(it) } else { socket_of(&event) };
         let Some(socket) = socket.filter(|it| *kernel.token(*it) == TOKEN) else {
             return Some(event);
@@ -119,7 +120,8 @@ impl<W: OnKernel> WithApps<W> {
         if self.apps.values().all(|it| it.on.is_none()) {
             return;
         }
-        let (testbed, member) = (self.inner.testbed(), self.apps[&app].on);
+        let testbed = self.inner.testbed();
+        let member = self.apps[&app].on;
         let running = member.filter(|it| testbed.kernel.has_process(host_of(*it)));
         let in_use = running.map(|it| testbed.hosts[it].dirs.1.clone());
         let disk = testbed.kernel.disk(host_of(app)).clone();
@@ -158,7 +160,8 @@ impl<W: OnKernel> WithApps<W> {
         host: MemberIndex,
         write: impl FnOnce(&Disk) -> std::io::Result<()>,
     ) -> Result<Time, String> {
-        let (kernel, name) = (&self.testbed().kernel, &self.testbed().names[host].0);
+        let kernel = &self.testbed().kernel;
+        let name = &self.testbed().names[host].0;
         let disk = kernel.disk(host_of(host)).share();
         if disk.is_hung() {
             return Err(format!("the disk of {name} hangs"));
@@ -195,7 +198,8 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
     }
 
     fn copy(&mut self, at: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String> {
-        let (kernel, name) = (&self.testbed().kernel, &self.testbed().names[from].0);
+        let kernel = &self.testbed().kernel;
+        let name = &self.testbed().names[from].0;
         let source = kernel.disk(host_of(from)).clone();
         source.metadata(&path(at)).map_err(|_| format!("the disk of {name} has no {at}"))?;
         if kernel.machine(host_of(from)) == kernel.machine(host_of(to)) {

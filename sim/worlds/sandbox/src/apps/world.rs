@@ -168,7 +168,8 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let Some(app) = self.apps.get(&member) else { return self.inner.status(member) };
-        let (running, exit) = (app.process.is_some(), self.testbed().hosts[member].exit.clone());
+        let running = app.process.is_some();
+        let exit = self.testbed().hosts[member].exit.clone();
         MemberStatus { running, ready: running, exit, ..MemberStatus::default() }
     }
 

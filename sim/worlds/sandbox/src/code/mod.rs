@@ -91,12 +91,15 @@ impl Code {
 
     fn read(bytes: &[u8], symbols: &Symbols) -> Option<Code> {
         let file = object::File::parse(bytes).ok()?;
-        let (table, text) = (Table::of(&file)?, file.section_by_name(".text")?);
+        let table = Table::of(&file)?;
+        let text = file.section_by_name(".text")?;
         let own = table.functions()?.into_iter().filter(|it| is_etcds(it.name));
         let own = Vec::from_iter(own.filter_map(|it| Some((table.files(&it)?, it))));
-        let (names, mut code) = (file_names(&own), Code::default());
+        let names = file_names(&own);
+        let mut code = Code::default();
         for (files, function) in &own {
-            let (start, lines) = (function.addresses.start, table.lines(function)?);
+            let start = function.addresses.start;
+            let lines = table.lines(function)?;
             let files = files.iter().map(|(end, file)| (*end, names.get(file))).collect();
             let bytes = text.data_range(start, lines.last()?.0 - start).ok()??;
             let decoder = Decoder::with_ip(64, bytes, start + symbols.bias, DecoderOptions::NONE);
@@ -127,15 +130,21 @@ impl Code {
             is_concurrent: CONCURRENT.iter().any(|it| name.contains(it)),
             ..Function::default()
         };
-        let (mut lines, mut hasher) = (BTreeMap::new(), DefaultHasher::new());
+        let mut lines = BTreeMap::new();
+        let mut hasher = DefaultHasher::new();
         // Code that was inlined from a library belongs to the last line of etcd before it.
-        let (mut last_line, mut line_at) = (None, Vec::new());
-        let (mut block, mut is_step, mut is_unlocked, mut skip) = (None, true, false, None);
+        let mut last_line = None;
+        let mut line_at = Vec::new();
+        let mut block = None;
+        let mut is_step = true;
+        let mut is_unlocked = false;
+        let mut skip = None;
         for it in body.iter().filter(|it| it.mnemonic() != Mnemonic::Int3) {
             let begins = block.filter(|_| !targets.contains(&it.ip())).unwrap_or(it.ip());
             if let Some((file, number)) = source(it.ip()) {
                 let line = lines.entry((number, file)).or_insert_with(|| {
-                    let (function, file) = (self.functions.len(), Arc::clone(file));
+                    let function = self.functions.len();
+                    let file = Arc::clone(file);
                     self.lines.push(Line { function, file, number });
                     self.lines.len() - 1
                 });
@@ -187,7 +196,8 @@ impl Code {
     /// folders.
     pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
         let (file, number) = place.rsplit_once(':').unwrap_or_default();
-        let (end, number) = (format!("/{file}"), number.parse());
+        let end = format!("/{file}");
+        let number = number.parse();
         let is_meant = |line: &Line| {
             Ok(line.number) == number && (line.file.ends_with(&end) || *line.file == *file)
         };

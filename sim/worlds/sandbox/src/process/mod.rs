@@ -113,7 +113,8 @@ impl Command {
 
     /// The file system of its guest on a host, and what the guest kernel is to load.
     fn for_guest(&self, kernel: &Kernel, host: HostId) -> Result<(Files, Program), Unavailable> {
-        let (ip, hostname) = (kernel.addresses(host)[0], self.hostname.clone().unwrap_or_default());
+        let ip = kernel.addresses(host)[0];
+        let hostname = self.hostname.clone().unwrap_or_default();
         let mut tree =
             Tree::new(kernel.disk(host).mount(), self.userland.clone(), self.inputs.clone());
         let cpus = self.cpus.unwrap_or(CPUS);
@@ -123,7 +124,8 @@ impl Command {
             tree.put(path.to_owned(), text.into());
         }
         self.files.iter().for_each(|(path, content)| tree.put(path.clone(), content.clone()));
-        let (patched, path) = (self.instructions_to_patch()?, self.program.display().to_string());
+        let patched = self.instructions_to_patch()?;
+        let path = self.program.display().to_string();
         let mut files = Files::new(tree, self.synced_renames.clone(), patched);
         let (executable, name, directory) = match self.userland {
             // So that a run does not depend on where the binary is.
@@ -360,7 +362,8 @@ impl Process {
         let is_end = |it: &Call| {
             matches!(it, Call::Exit { .. } | Call::Unsupported { .. } | Call::Spins { .. })
         };
-        let (clocks, mut printed) = (kernel.clocks(self.host), Vec::new());
+        let clocks = kernel.clocks(self.host);
+        let mut printed = Vec::new();
         self.guest.post(&protocol::Event::Signal { number: SIGQUIT });
         // A guest is up to a quantum ahead of the kernel.
         let mut now = self.calls.back().map_or(0, |(at, _)| *at).max(kernel.now().0);
@@ -436,7 +439,8 @@ impl Process {
             kernel.step(self.host);
         }
         let quantum = Duration::from_nanos(QUANTUM_NS);
-        let (first, last) = (kernel.clocks(self.host), kernel.clocks_after(self.host, quantum));
+        let first = kernel.clocks(self.host);
+        let last = kernel.clocks_after(self.host, quantum);
         let clocks = Clocks {
             now: kernel.now().0,
             monotonic: first.monotonic.0,

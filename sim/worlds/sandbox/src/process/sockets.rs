@@ -82,7 +82,8 @@ pub fn timeouts(seconds: [u32; 2], count: u32, user_ms: u32) -> Timeouts {
 impl Process {
     /// The kernel's name for an address that the guest uses.
     fn on_network(&self, address: SocketAddrV4) -> String {
-        let (ip, port) = (address.ip(), address.port());
+        let ip = address.ip();
+        let port = address.port();
         if ip.is_unspecified() || ip.is_loopback() && self.sockets.has_wildcard(port) {
             return on_loopback(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), self.machine);
         }

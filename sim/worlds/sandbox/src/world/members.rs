@@ -91,7 +91,8 @@ impl Hosts for SandboxWorld {
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
-        let (own, remote) = (host_of(MemberIndex(self.members.len())), self.testbed.link.latency);
+        let own = host_of(MemberIndex(self.members.len()));
+        let remote = self.testbed.link.latency;
         let latency = |to: HostId| if to == own { LOOPBACK } else { remote };
         let links = |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN };
         let member = self.testbed.add_host(name, links)?;
@@ -106,10 +107,13 @@ impl Hosts for SandboxWorld {
         let server =
             detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
-        let (name, data_dir) = (self.testbed.names[member].0.clone(), "data".to_owned());
-        let (peer_url, client_url) = (self.peer_url(member), self.client_url(member));
+        let name = self.testbed.names[member].0.clone();
+        let data_dir = "data".to_owned();
+        let peer_url = self.peer_url(member);
+        let client_url = self.client_url(member);
         let place = Place { name, data_dir, peer_url, client_url }.flags();
-        let (tls, folder) = (self.testbed.connections.tls, Path::new(CERTIFICATES));
+        let tls = self.testbed.connections.tls;
+        let folder = Path::new(CERTIFICATES);
         let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(folder)));
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
         let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
@@ -130,14 +134,16 @@ impl Hosts for SandboxWorld {
         }
         let delay = self.start_delay(member, flag("heartbeat-interval"));
         let processor = self.processor(member, &server.program);
-        let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
+        let program = server.program.clone();
+        let arguments = detsim_servers::arguments(&flags);
         self.dial_at(member, &endpoint);
         let mut monitor = Monitor::new(host_of(member), endpoint, tls);
         monitor.use_certificates(self.monitor_certificates());
         let variable =
             |(name, it): &(String, String)| format!("{name}={}", self.testbed.with_scheme(it));
         let environment = launch.variables().map(variable).collect();
-        let (files, plain) = (Command::certificates(tls), Command::default());
+        let files = Command::certificates(tls);
+        let plain = Command::default();
         let command = Command { program, arguments, environment, files, delay, processor, ..plain };
         self.spawn(member, command, launch.wipe, Some(monitor))?;
         let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
@@ -205,7 +211,8 @@ impl SandboxWorld {
 
     /// What a server's computing costs, if it takes time.
     fn processor(&self, member: MemberIndex, program: &Path) -> Option<Processor> {
-        let (costs, symbols) = (self.cpu_costs?, symbols::Symbols::of(program));
+        let costs = self.cpu_costs?;
+        let symbols = symbols::Symbols::of(program);
         let is_go = symbols.functions.iter().any(|(_, name)| name == "runtime.main");
         // This one releases a goroutine's status, for which another thread may spin without a call.
         // So no thread must be made to wait at its entry.
@@ -226,7 +233,8 @@ impl SandboxWorld {
         if self.starts_at_once {
             return Duration::ZERO;
         }
-        let (kernel, name) = (&self.testbed.kernel, &self.testbed.names[member].0);
+        let kernel = &self.testbed.kernel;
+        let name = &self.testbed.names[member].0;
         let stream = format!("member/{name}/{}/delay", kernel.incarnation(host_of(member)));
         let heartbeat = Duration::from_millis(heartbeat_ms.parse().unwrap_or(100).min(1_000));
         kernel.streams().stream(&stream).duration(Duration::ZERO, heartbeat)
@@ -244,9 +252,10 @@ impl SandboxWorld {
         if wipes {
             self.testbed.need_unmounted(member)?;
         }
-        let (synced_renames, inputs) = (self.synced_renames.clone(), self.inputs.clone());
-        let (checkpoints, hostname) =
-            (self.checkpoints.clone(), self.members[member].hostname.clone());
+        let synced_renames = self.synced_renames.clone();
+        let inputs = self.inputs.clone();
+        let checkpoints = self.checkpoints.clone();
+        let hostname = self.members[member].hostname.clone();
         let mut command = Command { synced_renames, inputs, checkpoints, hostname, ..command };
         command.coverage = self.coverage.clone().filter(|it| it.is_of(&command.program));
         command.files.extend(self.members[member].files.clone());
@@ -266,7 +275,8 @@ impl SandboxWorld {
 
     /// Hands an event of the kernel to a host's process, or to its monitor.
     pub(super) fn handle(&mut self, member: MemberIndex, event: Event) {
-        let (kernel, host) = (&mut self.testbed.kernel, &mut self.members[member]);
+        let kernel = &mut self.testbed.kernel;
+        let host = &mut self.members[member];
         let Some(running) = &mut host.running else { return };
         if let Event::Crashed = event {
             self.testbed.hosts[member].exit = Some(self.testbed.crashed(member));
@@ -317,7 +327,8 @@ impl SandboxWorld {
     }
 
     fn logged(&mut self, member: MemberIndex, line: String) {
-        let (now, incarnation) = (self.now(), self.testbed.kernel.incarnation(host_of(member)) - 1);
+        let now = self.now();
+        let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
         let host = &mut self.members[member];
         if let Some(Running { monitor: Some(monitor), role, .. }) = &mut host.running {
             if line.contains(READY) {

@@ -150,8 +150,8 @@ impl SandboxWorld {
 
     /// Shows the observer what a member's WAL holds now.
     fn read_wal(&mut self, member: MemberIndex) {
-        let (disk, dir) =
-            (self.testbed.kernel.disk(host_of(member)), &self.testbed.hosts[member].dirs.0);
+        let disk = self.testbed.kernel.disk(host_of(member));
+        let dir = &self.testbed.hosts[member].dirs.0;
         self.observer.read_wal(self.now(), member, disk, dir);
     }
 }
@@ -176,7 +176,8 @@ impl OnKernel for SandboxWorld {
 
     fn before_fault(&mut self, fault: &Fault) -> Result<(), WorldError> {
         self.testbed.fact(format!("{fault:?}"));
-        let (kernel, members) = (&mut self.testbed.kernel, &mut self.members);
+        let kernel = &mut self.testbed.kernel;
+        let members = &mut self.members;
         match *fault {
             Fault::Stop(member) => {
                 let running = members[member].running.as_mut().expect("the kernel runs it");

@@ -80,7 +80,8 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             Stalls { instructions: sample(program, |it| &it.unlocks, one_in, salt), ..stalls }
         }
         StallSites::Places(ref list) => {
-            let (code, mut all) = (Code::of(program), BTreeSet::new());
+            let code = Code::of(program);
+            let mut all = BTreeSet::new();
             for place in list.split(',') {
                 let sites = code.sites_on(place);
                 if sites.is_empty() {

@@ -386,7 +386,8 @@ impl Cases {
         for (kind, bases, names) in CONSTRAINED {
             for (base, name) in bases.iter().flat_map(|base| names.iter().map(move |it| (base, it)))
             {
-                let (base, name) = (format!("{kind}:{base}"), format!("{kind}:{name}"));
+                let base = format!("{kind}:{base}");
+                let name = format!("{kind}:{name}");
                 for (permitted, excluded) in [(&[&*base][..], &[][..]), (&[], &[&*base])] {
                     self.add(3, None, |chain, cases| {
                         let (below, above) = cases.pick(&[(0, 1), (0, 2), (1, 2)]);
@@ -423,7 +424,8 @@ impl Cases {
             let mut done = Vec::new();
             while done.len() < 5 {
                 let group = cases.pick(&[KEYS, FIELDS, USAGES, EXTENSIONS, POLICY]);
-                let (variation, at) = (cases.pick(group), cases.below(length));
+                let variation = cases.pick(group);
+                let at = cases.below(length);
                 let role = if at == 0 {
                     0
                 } else if at + 1 < length {

@@ -111,7 +111,8 @@ impl Key {
 
     /// The same P-256 key, with its point in compressed form.
     pub fn compressed(self) -> Key {
-        let (algorithm, point) = (&self.public[2..23], &self.public[27..]);
+        let algorithm = &self.public[2..23];
+        let point = &self.public[27..];
         let bits = der(3, [&[0, 2 + point[63] % 2], &point[..32]].concat());
         Key { public: sequence(&[algorithm.to_vec(), bits]), ..self }
     }
@@ -139,7 +140,8 @@ impl Key {
     }
 
     fn signature(&self, Method { hash, salt }: Method, message: &[u8]) -> Vec<u8> {
-        let (mut signature, mut length) = (vec![0; 2048], 2048);
+        let mut signature = vec![0; 2048];
+        let mut length = 2048;
         // SAFETY: each pointer comes with the length of its slice, and every result is checked.
         unsafe {
             let digest = match hash {
@@ -152,7 +154,8 @@ impl Key {
             };
             let mut encoded = sys::CBS { data: self.private.as_ptr(), len: self.private.len() };
             let key = sys::EVP_parse_private_key(&mut encoded);
-            let (context, mut options) = (sys::EVP_MD_CTX_new(), null_mut());
+            let context = sys::EVP_MD_CTX_new();
+            let mut options = null_mut();
             assert!(!key.is_null() && !context.is_null(), "{}", self.name);
             assert_eq!(sys::EVP_DigestSignInit(context, &mut options, digest, null_mut(), key), 1);
             if let Some(salt) = salt.filter(|_| self.algorithm() == SignatureAlgorithm::RSA) {
@@ -160,7 +163,8 @@ impl Key {
                 assert_eq!(sys::EVP_PKEY_CTX_set_rsa_padding(options, padding), 1);
                 assert_eq!(sys::EVP_PKEY_CTX_set_rsa_pss_saltlen(options, salt.into()), 1);
             }
-            let (to, from) = (signature.as_mut_ptr(), message.as_ptr());
+            let to = signature.as_mut_ptr();
+            let from = message.as_ptr();
             assert_eq!(sys::EVP_DigestSign(context, to, &mut length, from, message.len()), 1);
             sys::EVP_MD_CTX_free(context);
             sys::EVP_PKEY_free(key);

@@ -187,8 +187,8 @@ fn verdicts_when_dialing(program: &Path) -> Vec<bool> {
     cluster.flags.push(flag);
     let mut member = cluster.start(0, program);
     member.wait_until_it_says("starting an etcd server");
-    let (open, verdicts) =
-        (Mutex::new(Vec::from_iter(0..CASES.len())), Mutex::new(vec![false; CASES.len()]));
+    let open = Mutex::new(Vec::from_iter(0..CASES.len()));
+    let verdicts = Mutex::new(vec![false; CASES.len()]);
     let next = || open.lock().expect("no thread has failed").pop();
     let play = |listener: TcpListener| {
         listener.set_nonblocking(true).expect("it is open");

@@ -142,7 +142,8 @@ impl<'a> Run<'a> {
         match self.random.below(200) {
             0..115 => {
                 let name = self.random.pick(&MIX);
-                let (client, method) = (self.client(), self.method(name));
+                let client = self.client();
+                let method = self.method(name);
                 self.call(&client, &method);
             }
             115..160 => self.use_stream(),
@@ -183,7 +184,8 @@ impl<'a> Run<'a> {
             if self.oracle.grants().users.contains(name) {
                 continue;
             }
-            let (name, password) = (name.to_owned(), PASSWORD.to_owned());
+            let name = name.to_owned();
+            let password = PASSWORD.to_owned();
             let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
             self.administer("UserAdd", AuthRequest::UserAdd(user));
         }
@@ -237,9 +239,11 @@ impl<'a> Run<'a> {
 
     fn begin(&mut self, client: &Client, method: &MethodDescriptor, first: Message) {
         let indexes: Vec<usize> = (0..3).filter(|index| self.lag(*index).is_none()).collect();
-        let (index, credentials) = (self.random.pick(&indexes), client.credentials.clone());
+        let index = self.random.pick(&indexes);
+        let credentials = client.credentials.clone();
         let login = client.login.clone().filter(|(user, epoch)| self.oracle.accepts(user, *epoch));
-        let (method, user) = (method.clone(), login.map(|(user, _)| user));
+        let method = method.clone();
+        let user = login.map(|(user, _)| user);
         let call = Call { method, index, credentials, user, first, has_items: false };
         match call.first.clone() {
             Message::Unary(request) => {
@@ -402,7 +406,8 @@ impl<'a> Run<'a> {
 
     fn received(&mut self, id: StreamId, item: &StreamItem) {
         let Some(call) = self.streams.get(&id).cloned() else { return };
-        let (oracle, reader) = (&self.oracle, self.reader(&call));
+        let oracle = &self.oracle;
+        let reader = self.reader(&call);
         let verdict = match (item, &call.first) {
             (StreamItem::Snapshot(_), _) => oracle.may_administer(reader),
             (StreamItem::KeepAlive(renewed), _) if renewed.ttl > 0 => {
@@ -427,7 +432,8 @@ impl<'a> Run<'a> {
 
     fn hold(&self, call: &Call, answer: &impl Debug, verdict: Verdict) {
         if let Err(violation) = verdict {
-            let (Call { user, credentials, first, .. }, grants) = (call, self.oracle.grants());
+            let Call { user, credentials, first, .. } = call;
+            let grants = self.oracle.grants();
             panic!("{violation}\n{user:?} with {credentials:?}\n{first:?}\n{answer:?}\n{grants:?}");
         }
     }
@@ -452,7 +458,8 @@ impl<'a> Run<'a> {
 fn no_key_is_shown_or_changed_outside_the_callers_grants() {
     let seeds = std::env::var("DETCD_PERMISSION_SEEDS");
     let seeds = seeds.map_or(SEEDS, |seeds| seeds.parse().expect("a number of seeds"));
-    let (methods, mut counts) = (requests::methods(), BTreeMap::new());
+    let methods = requests::methods();
+    let mut counts = BTreeMap::new();
     for seed in 0..seeds {
         println!("seed {seed}");
         let mut run = Run::new(seed, &methods, &mut counts);
@@ -462,7 +469,8 @@ fn no_key_is_shown_or_changed_outside_the_callers_grants() {
     counts.iter().for_each(|(method, counts)| println!("{method:20} {counts:?}"));
     // A server that refuses everything must not pass, nor a generator that is never refused.
     for method in &methods {
-        let (name, service) = (method.name(), method.parent_service());
+        let name = method.name();
+        let service = method.parent_service();
         let Counts { served_to_others, refused, .. } = counts[name];
         assert!(refused >= 3, "{name} was refused {refused} times");
         let is_for_users = ["KV", "Watch", "Lease", "Lock", "Election"].contains(&service.name());

@@ -108,7 +108,8 @@ impl Lines {
 
     /// Whether these lines have all the pinned ones of `other`, word for word.
     pub fn keeps_pins_of(&self, other: &Lines) -> bool {
-        let (own, others) = (self.lines.iter(), other.lines.iter());
+        let own = self.lines.iter();
+        let others = other.lines.iter();
         own.filter(|line| is_pinned(line)).eq(others.filter(|line| is_pinned(line)))
     }
 
@@ -231,9 +232,11 @@ impl Lines {
 
     /// A copy without these items, and without the lists that become empty.
     pub fn without_items(&self, gone: &[String]) -> Lines {
-        let (mut lines, mut empty) = (self.clone(), Vec::new());
+        let mut lines = self.clone();
+        let mut empty = Vec::new();
         for position in self.words() {
-            let (word, all) = (self.word(position), items(self.word(position)));
+            let word = self.word(position);
+            let all = items(self.word(position));
             let left =
                 Vec::from_iter(all.iter().copied().filter(|it| gone.iter().all(|gone| gone != it)));
             if left.len() < all.len() {
@@ -442,7 +445,8 @@ fn is_usual(name: &str, value: &Value) -> bool {
 /// Splits a statement at unquoted spaces.
 fn words(statement: &str) -> Vec<String> {
     let mut words = vec![String::new()];
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for letter in statement.chars() {
         match letter {
             ' ' if !is_quoted => {

@@ -50,8 +50,8 @@ impl Baseline {
         let lifetimes = lifetimes(runs, commands);
         let outlasted =
             (lifetimes.len() < commands.len()).then(|| runs[0].history.ended.since(Time::ZERO));
-        let (mut baseline, mut periods) =
-            (Baseline { lifetimes, outlasted, ..Baseline::default() }, Vec::new());
+        let mut baseline = Baseline { lifetimes, outlasted, ..Baseline::default() };
+        let mut periods = Vec::new();
         for RunRecord { history, execution, .. } in runs {
             let calls = history.apps.iter().flat_map(|app| history.calls_of(app));
             baseline.calls.extend(calls.clone().map(|it| kind_of_call(&it.call)));
@@ -161,7 +161,8 @@ fn implies(one: &Habit, other: &Habit) -> bool {
 /// with a number as in addresses, lease IDs and counters. A segment such as `v1` has none.
 fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
     let is_separator = |it: char| !it.is_ascii_alphanumeric();
-    let (mut stems, mut stem) = (vec![None], String::new());
+    let mut stems = vec![None];
+    let mut stem = String::new();
     for segment in String::from_utf8_lossy(key).split_inclusive('/') {
         for piece in segment.split_inclusive(is_separator) {
             let word = piece.trim_end_matches(is_separator);

@@ -163,7 +163,8 @@ impl AppSwarm<'_> {
             lines.push(restore(&given.members, stream.duration(pace / 4, pace / 2)));
             lines.extend(login(baseline));
         }
-        let (every, outage) = (Value::Span(pace / 50, pace), Value::Span(PACE / 2, ttl + 2 * PACE));
+        let every = Value::Span(pace / 50, pace);
+        let outage = Value::Span(PACE / 2, ttl + 2 * PACE);
         lines.extend(nemeses.iter().map(|it| {
             format!("nemesis {} every={every}", it.replace("OUTAGE", &outage.to_string()))
         }));
@@ -287,7 +288,8 @@ fn authentication(baseline: &Baseline) -> Vec<String> {
     let mut users = baseline.users.clone();
     users.entry(ROOT.to_owned()).or_insert(ROOT.to_owned());
     let add = |(user, password): (&String, &String)| {
-        let (user, password) = (quoted_if_needed(user), quoted_if_needed(password));
+        let user = quoted_if_needed(user);
+        let password = quoted_if_needed(password);
         format!("user add {user} password={password}\nuser grant {user} root")
     };
     users.iter().map(add).chain(["auth enable".to_owned(), login]).collect()
@@ -301,7 +303,8 @@ fn login(baseline: &Baseline) -> Option<String> {
 
 /// Restores the cluster as etcd advises, which loses the writes of some time.
 fn restore(members: &[String], lost: Duration) -> String {
-    let (lost, members) = (show_duration(lost), members.join(" "));
+    let lost = show_duration(lost);
+    let members = members.join(" ");
     let how = "from=backup token=restored bump-revision=1000000 mark-compacted";
     format!("wait {lost}\nkill all\nrestore {members} wipe {how}\nstart all")
 }

@@ -88,7 +88,8 @@ impl Writer<'_> {
     /// Leaves a cluster whose ID and member IDs no longer follow from its files, and whose log no
     /// longer begins with its creation.
     fn age(&mut self) {
-        let (first, data) = (self.names[0].clone(), self.subject.data(self.step));
+        let first = self.names[0].clone();
+        let data = self.subject.data(self.step);
         if data.is_none() {
             lines!(self:
                 "put {KEYS}/past v via={first}",

@@ -7,7 +7,8 @@ use super::{KEYS, Writer};
 
 impl Writer<'_> {
     pub(super) fn crash(&mut self) {
-        let (first, launcher) = (self.names[0].clone(), &self.deployment.members[0].launcher);
+        let first = self.names[0].clone();
+        let launcher = &self.deployment.members[0].launcher;
         self.supervise();
         lines!(self: "kill {first}");
         let delay =
@@ -20,7 +21,8 @@ impl Writer<'_> {
     pub(super) fn restart_together(&mut self, fault: &str) {
         self.supervise();
         lines!(self: "{fault} all", "wait 2s");
-        let (mut hosts, mut waited) = (Vec::from_iter(self.deployment.hosts()), Duration::ZERO);
+        let mut hosts = Vec::from_iter(self.deployment.hosts());
+        let mut waited = Duration::ZERO;
         hosts.sort_by_key(|(_, member)| member.launcher.start_delay);
         for (host, member) in hosts {
             self.wait(member.launcher.start_delay - waited);
@@ -119,7 +121,8 @@ impl Writer<'_> {
     }
 
     pub(super) fn expiry(&mut self) {
-        let (name, first) = (self.names[0].clone(), &self.deployment.members[0]);
+        let name = self.names[0].clone();
+        let first = &self.deployment.members[0];
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}", "start {name}");
         self.wait_for_elections();
         if self.names.len() > 1 && first.has_tls("peer") && !first.is_on("peer-auto-tls") {

@@ -70,8 +70,8 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn new(subject: &'a Subject<'a>, step: Step, deployment: &'a Deployment) -> Writer<'a> {
-        let (members, election) =
-            (&deployment.members, subject.election().max(Duration::from_secs(1)));
+        let members = &deployment.members;
+        let election = subject.election().max(Duration::from_secs(1));
         // Members that start together wait for each other's hash until their request timeout.
         let waits = if members.iter().any(checks_at_start) { members.len() as u32 - 1 } else { 0 };
         let copying_s = subject

@@ -77,7 +77,8 @@ impl Writer<'_> {
         if !self.subject.can_log_in() {
             return;
         }
-        let (revision, keys) = (backup.content.revision, backup.content.live_keys);
+        let revision = backup.content.revision;
+        let keys = backup.content.live_keys;
         self.for_each_member(|name| {
             format!(r#"get "\0" to="\0" count-only rev={revision} via={name}; expect count={keys}"#)
         });
@@ -94,7 +95,8 @@ impl Writer<'_> {
     }
 
     pub(super) fn runbook(&mut self) {
-        let (runbook, first) = (self.subject.runbook, self.names[0].clone());
+        let runbook = self.subject.runbook;
+        let first = self.names[0].clone();
         let [apps, restores] = runbook.apps(self.deployment);
         self.lines.extend(apps);
         self.lines

@@ -87,7 +87,8 @@ impl Store {
     }
 
     fn range(&self, range: &Value, revision: i64) -> Value {
-        let (start, end) = (text(&range["Start"]), text(&range["End"]));
+        let start = text(&range["Start"]);
+        let end = text(&range["End"]);
         let mut found = self.at(revision);
         found.retain(|key, _| *key == start || (start..end).contains(key));
         let limit = usize::try_from(number(&range["Limit"]) - 1).map_or(usize::MAX, |it| it + 1);
@@ -135,8 +136,8 @@ impl Store {
         }
         let next = self.revision() + 1;
         let result = |operation: &Value| {
-            let (put, mut result) =
-                (&operation["Put"], json!({"KVs": [], "Count": 0, "Deleted": 0}));
+            let put = &operation["Put"];
+            let mut result = json!({"KVs": [], "Count": 0, "Deleted": 0});
             match text(&operation["Type"]) {
                 "range-operation" => result = self.range(&operation["Range"], next),
                 "put-operation" => {
@@ -278,10 +279,12 @@ impl Model for Etcd {
         for _ in 0..rng.below(3) {
             let (key, is_prefix) =
                 *rng.pick(&[("", true), ("b", true), ("a", false), ("b1", false)]);
-            let (mut next, has_previous) = (rng.within(1..=4) as i64, rng.below(2) == 0);
+            let mut next = rng.within(1..=4) as i64;
+            let has_previous = rng.below(2) == 0;
             let requested = if rng.below(3) == 0 { 0 } else { next };
             let request = json!({"Key": key, "Revision": requested, "WithPrefix": is_prefix, "WithPrevKV": has_previous});
-            let (mut responses, mut times) = (Vec::new(), Vec::new());
+            let mut responses = Vec::new();
+            let mut times = Vec::new();
             let length = rng.within(1..=2 * states.len() as u64) as usize;
             for (since, store) in states.iter().take(length) {
                 if rng.below(3) == 0 || store.revision() + 1 < next {
@@ -312,7 +315,8 @@ impl Model for Etcd {
         self.watches.iter_mut().for_each(|(.., times)| times.clear());
         let nth = rng.below(2 * self.watches.len() as u64 + 1) as usize;
         if let Some((_, responses, _)) = self.watches.get_mut(nth).filter(|it| !it.1.is_empty()) {
-            let (before, at) = (responses.clone(), rng.below(responses.len() as u64) as usize);
+            let before = responses.clone();
+            let at = rng.below(responses.len() as u64) as usize;
             match (rng.below(8), responses[at].get_mut("Events")) {
                 (0, _) => drop(responses.remove(at)),
                 (1, Some(Value::Array(events))) if events.len() > 1 => {
@@ -376,9 +380,11 @@ impl Model for Etcd {
 /// Whether the responses of a watch meet etcd's guarantees, given all changes.
 fn is_served(store: &Store, request: &Value, responses: &[Value]) -> bool {
     let mut next = Some(number(&request["Revision"])).filter(|first| *first != 0);
-    let (start, mut covered) = (next.unwrap_or(0), 1);
+    let start = next.unwrap_or(0);
+    let mut covered = 1;
     responses.iter().all(|response| {
-        let (events, revision) = (items(&response["Events"]), number(&response["Revision"]));
+        let events = items(&response["Events"]);
+        let revision = number(&response["Revision"]);
         let (first, last) = match events {
             [] if response["IsProgressNotify"] != true || revision + 1 < start => return true,
             [] => (revision + 1, revision),

@@ -146,7 +146,9 @@ fn has_order<M: Model>(model: &M, state: &M::State, left: &[&Operation<M>]) -> b
 fn agree<M: Model>(name: &str, draw: impl Fn(&mut Stream) -> M) {
     let count = std::env::var("DETSIM_HISTORIES").map_or(Ok(2_000), |count| count.parse());
     let count: u64 = count.expect("DETSIM_HISTORIES is a number");
-    let (mut seed, mut falsified, mut violations) = (0, 0, 0);
+    let mut seed = 0;
+    let mut falsified = 0;
+    let mut violations = 0;
     while falsified < count {
         seed += 1;
         let rng = &mut Streams::new(seed).stream(name);

@@ -129,7 +129,8 @@ impl Model for Objects {
                 let mut answer = answer.clone();
                 let step = rng.below(answer.len() as u64) as usize;
                 let (key, action) = call[step];
-                let (seen, foreign) = (&mut answer[step], other[key].0.pop());
+                let seen = &mut answer[step];
+                let foreign = other[key].0.pop();
                 match action {
                     Action::Read => self.distort(rng, &mut seen.content, foreign),
                     Action::Cas(..) => seen.is_mismatch ^= true,

@@ -183,7 +183,8 @@ pub(super) fn porcupine(objects: &Objects, rng: &mut Stream, all: &[Operation<Ob
                 json!({"Op": "cas", "Key": key, "From": string(&[old]), "To": string(&[new])})
             }
         };
-        let (client, called) = (operation.process, operation.invoked);
+        let client = operation.process;
+        let called = operation.invoked;
         json!({"ClientId": client, "Input": input, "Call": called, "Output": output, "Return": returned})
     };
     go_json(rng, all.iter().map(operation).collect())

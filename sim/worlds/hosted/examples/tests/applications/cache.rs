@@ -71,7 +71,8 @@ impl Cache {
 }
 
 async fn serve(cluster: Cluster, lists_again: bool) -> library::Result {
-    let (mut etcd, mut cache) = (connect(&cluster).await?, Cache::new());
+    let mut etcd = connect(&cluster).await?;
+    let mut cache = Cache::new();
     loop {
         let _ = cache.follow(&mut etcd, lists_again).await;
         sleep(Duration::from_millis(500)).await;
@@ -93,7 +94,8 @@ async fn register(cluster: Cluster) -> library::Result {
 
 fn registry(lists_again: bool) -> impl Fn(&mut Sim, &Cluster) {
     move |sim, cluster| {
-        let (one, other) = (cluster.clone(), cluster.clone());
+        let one = cluster.clone();
+        let other = cluster.clone();
         sim.host("services", move || register(one.clone()));
         sim.host("cache", move || serve(other.clone(), lists_again));
     }

@@ -186,7 +186,8 @@ impl Files {
             }
             Some(_) if has(O_CREAT | O_EXCL) => return Err(EEXIST.into()),
             Some(node) => {
-                let (kind, writes) = (node.status.kind(), flags & (O_ACCMODE | O_TRUNC) != 0);
+                let kind = node.status.kind();
+                let writes = flags & (O_ACCMODE | O_TRUNC) != 0;
                 if has(O_DIRECTORY) && kind != S_IFDIR {
                     return Err(ENOTDIR.into());
                 } else if has(O_PATH) {
@@ -283,19 +284,24 @@ impl Files {
 
     fn make(&mut self, path: &str, mode: u64, target: &str) -> Result<Option<File>, Failure> {
         self.prepare_entry(path)?;
-        let (disk, user, now) = (&self.tree.disk, self.tree.user(), self.wall);
+        let disk = &self.tree.disk;
+        let user = self.tree.user();
+        let now = self.wall;
         let file = match mode & S_IFMT {
             S_IFDIR => disk.create_dir_all(path).and(Ok(None))?,
             _ => Some(disk.create(path)?),
         };
-        let (mode, owner, target) = (Some(mode), Some((user, user)), target.to_owned());
+        let mode = Some(mode);
+        let owner = Some((user, user));
+        let target = target.to_owned();
         let attributes = Attributes { mode, owner, accessed: now, modified: now, target };
         disk.with_attributes(disk.metadata(path)?.inode, |it| *it = attributes);
         Ok(file)
     }
 
     fn hard_link(&mut self, from: &str, to: &str, follows: bool) -> Result<(), Failure> {
-        let ((from, node), to) = (self.tree.find(from, follows)?, self.vacancy(to, false)?);
+        let (from, node) = self.tree.find(from, follows)?;
+        let to = self.vacancy(to, false)?;
         if node.status.is_read_only {
             return Err(EXDEV.into());
         } else if node.status.kind() == S_IFDIR {
@@ -319,7 +325,8 @@ impl Files {
     }
 
     fn rename(&mut self, from: &str, given: &str, replaces: bool) -> Result<Reply, Failure> {
-        let (from, to) = (self.entry(from)?, self.entry(given)?);
+        let from = self.entry(from)?;
+        let to = self.entry(given)?;
         let moved = from.node.ok_or(ENOENT)?.status;
         match to.node {
             Some(_) if !replaces => return Err(EEXIST.into()),

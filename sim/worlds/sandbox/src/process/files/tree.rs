@@ -173,7 +173,8 @@ impl Tree {
 
     /// Shows a file or a folder under the name by which the user knows it.
     pub fn show(&mut self, name: &str) {
-        let (path, name) = (lexical(WORK, name), name.trim_end_matches('/'));
+        let path = lexical(WORK, name);
+        let name = name.trim_end_matches('/');
         if !Tree::is_skeleton(&path) {
             return self.mount_with_installation(&path, name);
         }
@@ -266,8 +267,9 @@ impl Tree {
         let mode = it.mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
         let (owner, group) = it.owner.unwrap_or((layout::USER, layout::USER));
         let links = len.map_or(1, |_| self.disk.links(inode) as u32);
-        let (length, accessed, modified) =
-            (len.unwrap_or(0) + it.target.len() as u64, it.accessed, it.modified);
+        let length = len.unwrap_or(0) + it.target.len() as u64;
+        let accessed = it.accessed;
+        let modified = it.modified;
         let status = Status {
             inode,
             mode,
@@ -348,7 +350,8 @@ impl Tree {
     /// Resolves an absolute path, of which only the last part may be missing.
     pub fn resolve(&mut self, path: &str, follows: bool) -> Result<Place, Failure> {
         let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
-        let (mut rest, mut links) = (parts(path), 0);
+        let mut rest = parts(path);
+        let mut links = 0;
         let mut place = Place { path: String::new(), node: self.node(""), has_slash: false };
         while let Some(name) = rest.pop() {
             match &place.node {

@@ -87,7 +87,8 @@ impl Hosts {
     fn pass(&mut self, time: Duration) {
         let until = self.kernel.now() + time;
         while let Some((host, event)) = self.kernel.next(until) {
-            let (guest, mut reports) = (&mut self.guests[host.0], Vec::new());
+            let guest = &mut self.guests[host.0];
+            let mut reports = Vec::new();
             guest.process.as_mut().unwrap().handle(&mut self.kernel, event, &mut reports);
             for report in reports {
                 match report {
@@ -136,7 +137,8 @@ fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
     need_sandbox!();
     let linked_statically = compile("static", &["-static"]);
     for program in [&*DYNAMIC].into_iter().chain(&linked_statically) {
-        let (one, other) = (race(1, program, false), race(2, program, false));
+        let one = race(1, program, false);
+        let other = race(2, program, false);
         assert_eq!(one, race(1, program, false));
         let [order, other_order] = [&one, &other].map(|it| it.0.split_once(' ').unwrap());
         assert_eq!(order.0.len(), 600);
@@ -200,7 +202,8 @@ fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
         run(&mut hosts, new, &etcd, serve(new));
         (run(&mut hosts, client, &etcdctl, at(new, "get secret")), hosts.kernel.hash())
     };
-    let (one, other) = (story(1), story(2));
+    let one = story(1);
+    let other = story(2);
     assert_eq!(one.0, "secret\nsaved\n");
     assert_eq!(one, story(1));
     assert_ne!(one.1, other.1);
@@ -236,7 +239,8 @@ fn on_each_core(arguments: &str, command: &Command) -> String {
         let memory = hosts.guests[host.0].process.as_mut().unwrap().memory_hash().unwrap();
         (printed, hosts.kernel.hash(), memory)
     };
-    let (usual, allowed) = (run(0), sched_getaffinity(None).unwrap());
+    let usual = run(0);
+    let allowed = sched_getaffinity(None).unwrap();
     for core in (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)) {
         let mut only = CpuSet::new();
         only.set(core);
@@ -318,8 +322,8 @@ fn a_power_loss_takes_only_what_was_not_synced() {
         let host = hosts.start(arguments);
         hosts.pass(SECOND / 20);
         hosts.kernel.power_off(host);
-        let (log, acknowledged) =
-            (hosts.kernel.disk(host).read_file("log"), &hosts.guests[host.0].printed);
+        let log = hosts.kernel.disk(host).read_file("log");
+        let acknowledged = &hosts.guests[host.0].printed;
         assert!(acknowledged.len() > 10);
         !log.unwrap().starts_with(acknowledged.as_bytes())
     };
@@ -413,7 +417,8 @@ fn a_thread_that_spins_is_given_up_with_its_function() {
 #[test]
 fn a_program_for_another_machine_or_half_of_one_is_refused() {
     need_sandbox!();
-    let (mut bytes, path) = (std::fs::read(&*DYNAMIC).unwrap(), DYNAMIC.with_extension("other"));
+    let mut bytes = std::fs::read(&*DYNAMIC).unwrap();
+    let path = DYNAMIC.with_extension("other");
     let why = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
         refusal(&path, "race").rsplit_once(": ").unwrap().1.to_owned()

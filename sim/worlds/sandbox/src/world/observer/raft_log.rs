@@ -33,7 +33,8 @@ pub struct RaftLog {
 impl RaftLog {
     /// Notes an entry that some member has written by now.
     pub fn add(&mut self, now: Time, Appended { entry, previous_term, .. }: Appended) {
-        let (key, kind) = ((entry.term(), entry.index()), entry.r#type());
+        let key = (entry.term(), entry.index());
+        let kind = entry.r#type();
         let data: Bytes = entry.data.unwrap_or_default();
         let first = Entry { at: now, kind, data: data.clone(), previous_term };
         let known = self.entries.entry(key).or_insert(first);

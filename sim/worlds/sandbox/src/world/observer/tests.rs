@@ -10,9 +10,12 @@ use super::*;
 
 /// A segment with entries, each as its index, its term and its data.
 fn segment(entries: &[(u64, u64, &'static str)]) -> Vec<u8> {
-    let (mut bytes, mut chain) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut chain = 0;
     for &(index, term, data) in entries {
-        let (index, term, data) = (Some(index), Some(term), Some(data.into()));
+        let index = Some(index);
+        let term = Some(term);
+        let data = Some(data.into());
         let data = raftpb::Entry { r#type: None, term, index, data }.encode_to_vec();
         chain = crc32c::crc32c_append(chain, &data);
         let record = walpb::Record { r#type: Some(2), crc: Some(chain), data: Some(data.into()) };
@@ -25,7 +28,8 @@ fn segment(entries: &[(u64, u64, &'static str)]) -> Vec<u8> {
 
 /// The terms of the log, after members' segments have had these contents in turn.
 fn terms(contents: &[(usize, Vec<u8>)]) -> Vec<u64> {
-    let (mut kernel, mut observer) = (Kernel::new(Settings::new(1)), Observer::default());
+    let mut kernel = Kernel::new(Settings::new(1));
+    let mut observer = Observer::default();
     let host = kernel.add_host("disks", |_| LinkQuality::LAN);
     let disk = kernel.disk(host).mount();
     for member in 0..2 {

@@ -106,7 +106,7 @@ const BANS: &[Ban] = &[
             "sim/judge/",
             "sim/language/",
             "sim/harness/",
-            "sim/campaign/search/",
+            "sim/search/",
             "sim/record/",
             "reports/",
         ],
@@ -130,14 +130,22 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "prose",
         words: &["event.what"],
-        within: &["sim/judge/", "sim/campaign/search/src/swarm/"],
+        within: &["sim/judge/", "sim/search/src/swarm/"],
         except: &[],
         instead: "a nemesis event's text is for humans: use `History::facts`, and add one if none fits",
     },
     Ban {
         rule: "facts",
         words: &["nemesis_events", "fault_events"],
-        within: &["sim/judge/", "sim/campaign/", "sim/cli/src/", "sim/measure/", "reports/"],
+        within: &[
+            "sim/judge/",
+            "sim/campaign/",
+            "sim/results/",
+            "sim/search/",
+            "sim/cli/src/",
+            "sim/measure/",
+            "reports/",
+        ],
         except: &[
             // These write events.
             "/tests.rs",
@@ -175,7 +183,7 @@ const MANIFESTS: &[(&str, &[&str])] = &[
     ("server/tls/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
     ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
     // An edit to a page rebuilds none of these three, and one to the member only the first.
-    ("sim/Cargo.toml", &["detsim-reports"]),
+    ("sim/detsim/Cargo.toml", &["detsim-reports"]),
     ("sim/judge/Cargo.toml", &["detcd", "detcd-wire", "detsim-reports"]),
     ("sim/harness/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
     ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-record"]),

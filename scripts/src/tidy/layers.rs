@@ -121,9 +121,9 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("sim/cli/src/", &["console", "args", "output", "help", "hosted", "commands"]),
-    ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
+    ("sim/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.
-    ("sim/src/", &[]),
+    ("sim/detsim/src/", &[]),
     (
         "sim/worlds/sandbox/src/",
         &[

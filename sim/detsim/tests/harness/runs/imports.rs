@@ -8,11 +8,11 @@ use super::script;
 
 /// Keys, deletions, leases and an alarm.
 const SAVED: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/database/3.6/snapshot.db");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/3.6/snapshot.db");
 
 /// A key, a lease, and users, with authentication enabled.
 const GUARDED: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/database/guarded/snapshot.db");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/guarded/snapshot.db");
 
 fn ran(options: &str, file: &str, lines: &str) -> detsim_record::RunRecord {
     let text = format!(

@@ -1,5 +1,5 @@
-//! Embeds the shipped scenarios in the binary, so that it can run them anywhere. The crate in
-//! `search` shares this build script, and embeds only the profiles.
+//! Embeds the shipped scenarios in the binary, so that it can run them anywhere. This is the build
+//! script of `campaign`, and of `search`, which embeds only the profiles.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ fn main() -> std::io::Result<()> {
     // Read at run time, not at compile time: the build directory may have moved.
     let project = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it");
     let root = Path::new(&project).join(match env!("CARGO_PKG_NAME") {
-        "detsim-search" => "../../../scenarios/profiles",
+        "detsim-search" => "../../scenarios/profiles",
         _ => "../../scenarios",
     });
     println!("cargo::rerun-if-changed={}", root.display());

@@ -24,7 +24,7 @@ pub fn simulate(text: &str, seed: u64) -> RunRecord {
 }
 
 fn scenario(exemption: Exemption) -> String {
-    let group = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/exemptions");
+    let group = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios/exemptions");
     let file = format!("{}.scenario", exemption.name());
     let mut subjects = std::fs::read_dir(group).expect("the folder is there").flatten();
     let text = subjects.find_map(|it| std::fs::read_to_string(it.path().join(&file)).ok());
@@ -319,7 +319,7 @@ fn a_run_without_faults_uses_no_exemption_that_stands_for_one() {
         ["register", "watch", "lease", "lock", "election", "kubernetes", "mixed", "monitor"];
     let scripts = workloads
         .map(|it| format!("cluster n1 n2 n3\nstart all\nworkload {it}\nrun 5s\ncheck all\n"));
-    let calm = include_str!("../../../scenarios/operations/requests/every-answer.scenario");
+    let calm = include_str!("../../../../scenarios/operations/requests/every-answer.scenario");
     for text in scripts.iter().map(String::as_str).chain([calm]) {
         let record = simulate(text, 1);
         assert_eq!(record.verdict, Verdict::Passed, "{text}{:?}", record.findings);

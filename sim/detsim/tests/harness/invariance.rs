@@ -19,8 +19,8 @@ fn scenarios(folder: &Path) -> Vec<PathBuf> {
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn nothing_unrelated_hides_a_failure() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let shipped = root.join("../scenarios");
-    let wrong_once = root.join("cli/tests/verdicts");
+    let shipped = root.join("../../scenarios");
+    let wrong_once = root.join("../cli/tests/verdicts");
     let mut failures = 0;
     let mut hidden = Vec::new();
     for path in [scenarios(&shipped), scenarios(&wrong_once)].concat() {

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use detsim::import::{self, Assumptions, Evidence};
-use detsim::objects::{self, Judgement};
+use detsim_foreign::import::{self, Assumptions, Evidence};
+use detsim_foreign::objects::{self, Judgement};
 
 use crate::peers;
 

@@ -32,7 +32,6 @@
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
-pub use detsim_foreign::{import, objects};
 pub use detsim_harness::{run, workload, world};
 pub use detsim_hosts::{self as hosts, backup, disk};
 pub use detsim_judge::{check, defects, invariance, judge, model};

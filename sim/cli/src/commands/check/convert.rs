@@ -7,7 +7,7 @@ use detsim_record::{
 };
 
 use detsim::check::{self, Checker};
-use detsim::objects::{self, End};
+use detsim_foreign::objects::{self, End};
 
 /// Describes the source of a history of etcd, and names the operations in its findings by their
 /// `locations`.

@@ -7,8 +7,6 @@ mod convert;
 use std::path::{Path, PathBuf};
 
 use detsim::check::{self, Checker, Selection};
-use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
-use detsim::objects::{self, End, Judgement};
 use detsim_campaign::bundle::Bundle;
 use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::Folder;
@@ -16,6 +14,8 @@ use detsim_campaign::library::registry;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{USAGE, Usage, binary};
+use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
+use detsim_foreign::objects::{self, End, Judgement};
 use detsim_record::words::counted;
 use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict, diagnosis};
 use detsim_reports::page;

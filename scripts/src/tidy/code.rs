@@ -108,6 +108,8 @@ const BANS: &[Ban] = &[
             "sim/harness/",
             "sim/search/",
             "sim/record/",
+            "sim/settings/",
+            "sim/worlds/interface/",
             "reports/",
         ],
         except: &[],

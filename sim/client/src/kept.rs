@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use detcd::api::{AuthResponse, Code, Response};
 use detcd::proto::etcdserverpb::AuthEnableResponse;
-use detsim_harness::world::{Detail, FieldValue, RawResponse};
 use detsim_language::response::{CODES, kebab_case};
 use detsim_record::{Call, OpId};
+use detsim_world::{Detail, FieldValue, RawResponse};
 use prost::Message;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 

@@ -29,12 +29,12 @@ use detcd::api::{ApiError, CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
-use detsim_harness::run::Options;
-use detsim_harness::world::{Detail, LoginScope, RawResponse, WorldEvent};
 use detsim_kernel::seed::Streams;
 use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
 };
+use detsim_world::options::Options;
+use detsim_world::{Detail, LoginScope, RawResponse, WorldEvent};
 
 pub use self::answers::Unreadable;
 pub use self::codec::Codec;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Shape, file_keys};
-use detsim_harness::configuration::{self, Flags, keys_of, value_of};
 use detsim_language::flags;
+use detsim_settings::{Flags, keys_of, value_of};
 use serde_json::{Map, Value};
 
 use crate::access::Access;
@@ -125,7 +125,7 @@ impl Member {
     /// The absolute path of its configuration file, if it has one.
     pub fn file_path(&self) -> Option<String> {
         let given = self.flags_and_variables();
-        configuration::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
+        detsim_settings::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
     }
 
     /// Its configuration file as YAML, without comments.
@@ -137,7 +137,7 @@ impl Member {
     /// the name, the data directory and the URLs are known.
     pub fn get(&self, flag: &str) -> Option<String> {
         let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
-        let settings = configuration::effective(&self.flags_and_variables(), &files, true)?;
+        let settings = detsim_settings::effective(&self.flags_and_variables(), &files, true)?;
         value_of(&settings, flag).filter(|it| !it.is_empty()).map(str::to_owned)
     }
 

@@ -1,6 +1,6 @@
 //! A flag, a variable or a key, and how it is known.
 
-use detsim_harness::configuration::flag_of_key;
+use detsim_settings::flag_of_key;
 
 use crate::Place;
 

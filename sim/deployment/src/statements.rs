@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_harness::run::VOCABULARY;
+use detsim_language::Vocabulary;
 use detsim_language::ast::Flag;
 use detsim_language::flags::host_name;
 use detsim_language::value::{quoted, quoted_if_needed, show_duration};
@@ -79,7 +79,7 @@ impl Deployment {
         match detsim_language::parse(
             "",
             &format!("cluster {}\nstart all", own.join(" ")),
-            VOCABULARY,
+            Vocabulary::EMPTY,
         ) {
             Ok(_) => own,
             Err(_) => (1..=own.len()).map(|number| format!("n{number}")).collect(),

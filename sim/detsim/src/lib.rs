@@ -32,7 +32,7 @@
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
-pub use detsim_harness::{run, workload, world};
+pub use detsim_harness::{run, workload};
 pub use detsim_hosts::{self as hosts, backup, disk};
 pub use detsim_judge::{check, defects, invariance, judge, model};
 pub use detsim_kernel::{seed, trace};
@@ -43,3 +43,4 @@ pub use detsim_loop::{self as loop_world, bench, loop_world};
 pub use detsim_measure as measure;
 pub use detsim_record as record;
 pub use detsim_search::{certainty, shrink, swarm};
+pub use detsim_world as world;

@@ -1,6 +1,6 @@
 //! The reasons for which a run ends before its script does.
 
-use crate::world::WorldError;
+use detsim_world::WorldError;
 
 /// Why a script is not executed any further.
 #[derive(Debug)]

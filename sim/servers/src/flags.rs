@@ -2,9 +2,9 @@
 //! translate them to the names of the server's release. That probes the binary, because patch
 //! releases add flags and `--help` omits some.
 
-pub use detsim_harness::configuration::Flags;
-use detsim_harness::world::Launch;
 use detsim_language::flags::{self, SERVER};
+pub use detsim_settings::Flags;
+use detsim_world::Launch;
 
 use crate::ServerError::Unsupported;
 use crate::{Server, ServerError, ask, choose};

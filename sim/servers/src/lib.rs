@@ -11,9 +11,9 @@ pub mod tool;
 use std::fmt::Display;
 use std::path::Path;
 
-use detsim_harness::world::WorldError;
 use detsim_language::capability::{Capabilities, Capability};
 pub use detsim_record::Release;
+use detsim_world::WorldError;
 use thiserror::Error;
 
 pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use detsim_harness::world::Launch;
 use detsim_language::flags::SERVER;
 use detsim_record::Release;
+use detsim_world::Launch;
 use sha2::{Digest, Sha256};
 
 use crate::ServerError;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use detsim_harness::world::{BackupStatus, Restore};
+use detsim_world::{BackupStatus, Restore};
 use serde_json::Value;
 
 use crate::{Server, ServerError, ask};

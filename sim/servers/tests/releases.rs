@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use detsim_harness::world::{Launch, Restore};
 use detsim_servers::{Server, arguments, tool};
+use detsim_world::{Launch, Restore};
 
 fn etcd(release: &str) -> Server {
     Server::identify(&scripts::peers::of_release("etcd", release)).expect("it is an etcd")

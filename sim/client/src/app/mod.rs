@@ -9,7 +9,7 @@ mod output;
 
 use std::path::{Path, PathBuf};
 
-use detsim_harness::world::{Program, WorldError};
+use detsim_world::{Program, WorldError};
 
 pub use self::log_tail::LogTail;
 pub use self::output::{Output, Stream};

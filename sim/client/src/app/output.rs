@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_harness::world::AppEvent;
 use detsim_record::words::cut;
 use detsim_record::{AssertionKind, Claim, Holding, LogEvent, LogLevel, MemberLog, Time};
+use detsim_world::AppEvent;
 
 use super::LogTail;
 use super::claims::{self, Flaw};

@@ -12,8 +12,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detcd_wire::capture::{Capture, Captured, Events, Opaque};
-use detsim_harness::world::{AppEvent, CallId};
 use detsim_record::{Call, MemberIndex, Outcome};
+use detsim_world::{AppEvent, CallId};
 
 use self::rpc::Rpc;
 

@@ -9,8 +9,8 @@ use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{self, Ending, Method};
-use detsim_harness::world::AppEvent;
 use detsim_record::{Body, Call, Header, Outcome, Range, Reply, Watch};
+use detsim_world::AppEvent;
 use prost::DecodeError;
 
 use super::{Open, Recorder};

@@ -14,8 +14,8 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_harness::configuration::yaml;
 use detsim_language::flags::{self, CONFIG_FILE};
+use detsim_settings::yaml;
 use serde_json::{Map, Value};
 
 use crate::container::{self, Volatile};

@@ -7,8 +7,7 @@ use detsim_language::fault::{
     DiskFault, EffectCounts, End, FaultEffect, FaultTarget, MessageClass, SNAPSHOT_TIMEOUT,
 };
 use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
-
-use crate::world::World;
+use detsim_world::World;
 
 /// What is wrong with a member or a link. Equal values are the same fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

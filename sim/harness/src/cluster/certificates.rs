@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use detsim_language::fault::{Certificate, End, Fault, FaultTarget, Installed};
 use detsim_record::{FaultKind, MemberIndex, Time};
+use detsim_world::WorldError;
 
 use super::Control;
 use super::active_faults::{ActiveFault, Detail};
-use crate::world::WorldError;
 
 const INVALID: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
 

@@ -6,12 +6,12 @@
 
 use detsim_language::ast::Request;
 use detsim_record::{Body, MemberEntry, MemberIndex, Outcome, PerMember};
+use detsim_world::World;
 
 use super::Cluster;
 use super::launch::{advertised, expand};
 use super::member::{Member, Restart, Role};
 use crate::stop::Stop;
-use crate::world::World;
 
 /// The error for promoting a voter.
 const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use detsim_language::fault::{DiskFault, End, FaultTarget};
 use detsim_record::{History, MemberIndex, MemberName, NemesisEvent, PerMember};
+use detsim_world::World;
 
 use super::Cluster;
 use super::active_faults::ActiveFault;
 use super::member::{Join, Member, Process, Restart, Role};
 use crate::omissions::Omissions;
-use crate::world::World;
 
 /// The origin of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

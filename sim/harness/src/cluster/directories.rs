@@ -8,13 +8,13 @@
 use detsim_record::{
     Body, Call, ClientId, FaultEvent, Header, Imported, MemberIndex, Outcome, Reply,
 };
+use detsim_world::Launch;
+use detsim_world::sidecars::{DataDirectory, Database};
 
 use super::Control;
 use super::active_faults::ActiveFault;
 use super::generations::Origin;
 use super::launch::changed_launch;
-use crate::world::Launch;
-use crate::world::sidecars::{DataDirectory, Database};
 
 const FOREIGN: &str = "it is not of a cluster of this run";
 

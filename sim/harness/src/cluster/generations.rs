@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::fault::FaultTarget;
 use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored, Time};
+use detsim_world::{Launch, Restore};
 
 use super::active_faults::ActiveFault;
 use super::member::{Data, Join, Membership, Restart, Role};
 use super::{Cluster, Control};
-use crate::world::{Launch, Restore};
 
 /// The clusters that restores have created.
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@ use detsim_language::ast::Flag;
 use detsim_language::flags::{OWN_NAME, setting};
 use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, PerMember};
+use detsim_settings::Flags;
+use detsim_world::{Launch, Program, World};
 
 use super::member::Member;
-use crate::configuration::Flags;
-use crate::world::{Launch, Program, World};
 
 /// Builds a member's launch from its defaults, then the cluster's and its own flags, then the
 /// statement's. Later flags override earlier ones.

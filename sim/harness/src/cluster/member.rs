@@ -8,10 +8,10 @@ use detsim_language::fault::{CrashPoint, DiskFault, DiskModel};
 use detsim_language::flags;
 use detsim_language::value::Settings;
 use detsim_record::{ExitCause, MemberIndex, Time};
+use detsim_settings::Flags;
+use detsim_world::Launch;
 
 use super::launch::set_flag;
-use crate::configuration::{self, Flags};
-use crate::world::Launch;
 
 /// A host, which runs a member or an application.
 #[derive(Clone, Debug, Default)]
@@ -310,13 +310,15 @@ impl Member {
 
     /// A launch with the settings that its flags amount to on this host.
     pub fn completed(&self, launch: Launch) -> Launch {
-        let effective = configuration::effective(&launch.flags, &self.files, self.has_exact_flags);
+        let effective =
+            detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);
         Launch { effective, ..launch }
     }
 
     /// A setting of its own configuration, before variables such as `${name}` are expanded.
     pub fn setting(&self, name: &str) -> Option<String> {
-        let effective = configuration::effective(&self.flags, &self.files, self.has_exact_flags);
-        configuration::value_of(effective.as_ref().unwrap_or(&self.flags), name).map(str::to_owned)
+        let effective = detsim_settings::effective(&self.flags, &self.files, self.has_exact_flags);
+        detsim_settings::value_of(effective.as_ref().unwrap_or(&self.flags), name)
+            .map(str::to_owned)
     }
 }

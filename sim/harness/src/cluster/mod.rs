@@ -24,13 +24,13 @@ use detsim_judge::defects::Defect;
 use detsim_language::ast::Target;
 use detsim_language::fault::{End, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
+use detsim_world::host_address;
 
 use self::active_faults::{ActiveFaults, Impairs};
 use self::certificates::Certificates;
 use self::generations::Generations;
 use self::member::{Join, Member};
 use crate::stop::Stop;
-use crate::world::host_address;
 
 pub use self::control::{Control, Source};
 

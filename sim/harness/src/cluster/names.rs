@@ -10,11 +10,11 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::flags::host_name;
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::Launch;
 
 use super::Control;
 use super::active_faults::ActiveFault;
 use super::member::Member;
-use crate::world::Launch;
 
 const WRONG_NAME: ActiveFault = ActiveFault::lasting(FaultKind::Cut, &[]);
 

@@ -7,13 +7,13 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
 use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
 use detsim_record::{Call, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
+use detsim_world::{Exit, Launch, WorldError};
 
 use super::active_faults::{ActiveFault, Detail};
 use super::launch::launch;
 use super::member::{Data, Join, Process, Restart, Role};
 use super::{Cluster, Control, Source};
 use crate::stop::Stop;
-use crate::world::{Exit, Launch, WorldError};
 
 /// Logged by a member that exits because it was removed.
 const REMOVED: &str = "permanently removed";

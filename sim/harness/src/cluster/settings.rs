@@ -4,8 +4,7 @@
 use detsim_language::flags::SERVER;
 use detsim_language::value::duration;
 use detsim_record::{History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings};
-
-use crate::world::{Launch, World};
+use detsim_world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
 pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, launch: &Launch) {

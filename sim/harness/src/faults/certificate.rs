@@ -7,12 +7,12 @@ use detsim_language::ast::Targets;
 use detsim_language::fault::{End, Installed};
 use detsim_language::value::Settings;
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
 use crate::cluster::Control;
 use crate::cluster::certificates::{YEAR, is_current, validity};
-use crate::world::WorldError;
 
 pub const KIND: Kind = Kind { heal, ..Kind::DEFAULT };
 

@@ -7,13 +7,13 @@ use detsim_language::fault::{ClockFault, Fault, FaultEffect, FaultTarget};
 use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::{Count, Span};
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::{Injection, noun_of};
 use super::nemesis::{Aim, EVERY, FOR, Nemesis, Parts, Strike, TARGETS, choice, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::{ActiveFault, Detail};
-use crate::world::WorldError;
 
 /// Without a detail, only the wall clock drifts.
 const DRIFT: ActiveFault = ActiveFault::lasting(FaultKind::Clock, &[FaultEffect::WallClockError]);

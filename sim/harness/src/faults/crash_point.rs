@@ -10,6 +10,7 @@ use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::{Count, Percent};
 use detsim_language::{CRASH_TRIGGER_WORDS, CRASH_TRIGGERS};
 use detsim_record::{FaultEvent, FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
@@ -18,7 +19,6 @@ use super::partition::nonempty;
 use super::power_loss::note_lost_power;
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::{Control, Source};
-use crate::world::WorldError;
 
 /// The time allowed for a member to catch up.
 const CATCHES_UP: Duration = Duration::from_secs(2);

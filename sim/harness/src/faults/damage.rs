@@ -8,6 +8,7 @@ use detsim_language::ast::{Action, Target};
 use detsim_language::fault::{DiskFault, Fault, FaultEffect, FaultTarget, FileDamage, Missing};
 use detsim_language::value::{Parameter, words};
 use detsim_record::{FaultEvent, FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::{Injection, Scope};
@@ -15,7 +16,6 @@ use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choi
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Damage, Data, Membership, Restart, Role};
 use crate::cluster::{Control, Source};
-use crate::world::WorldError;
 
 /// Data is lost or corrupted.
 pub const DAMAGED: ActiveFault = ActiveFault::permanent(FaultKind::Damage, &[FaultEffect::Damage]);

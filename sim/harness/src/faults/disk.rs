@@ -11,6 +11,7 @@ use detsim_language::fault::{
 use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::{Size, Span};
 use detsim_record::{FaultKind, MemberIndex, PerMember};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::damage::damage_files;
@@ -18,7 +19,6 @@ use super::injection::{Injection, noun_of};
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice, parameter};
 use crate::cluster::active_faults::{ActiveFault, Detail, Impairs};
 use crate::cluster::{Cluster, Control, Source, hardware};
-use crate::world::WorldError;
 
 /// The delay between consecutive steps of one fault.
 const STEP: Duration = Duration::from_millis(10);

@@ -6,11 +6,11 @@ use detsim_judge::check::bounds::{JOIN_PER_PEER, PEER_KEEPALIVE};
 use detsim_language::capability::Capability;
 use detsim_language::value::show_duration;
 use detsim_record::{FaultEvent, FaultKind, PerMember};
+use detsim_world::WorldError;
 
 use super::injection::{Injection, Scope};
 use crate::cluster::Control;
 use crate::cluster::active_faults::Impairs;
-use crate::world::WorldError;
 
 /// `heal`, without sides.
 pub fn heal() -> Injection<'static> {

@@ -3,9 +3,9 @@
 use detsim_language::ast::{Action, Operation, Sides, Target, Targets};
 use detsim_language::fault::End;
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use crate::cluster::{Cluster, Control};
-use crate::world::WorldError;
 
 type Callback<'a, On, T> = Box<dyn Fn(&mut Control<'_>, On) -> Result<T, WorldError> + 'a>;
 

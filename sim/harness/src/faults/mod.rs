@@ -26,11 +26,11 @@ mod stall;
 
 use detsim_language::ast::{Action, Targets};
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use self::injection::Injection;
 use self::nemesis::Nemesis;
 use crate::cluster::Control;
-use crate::world::WorldError;
 
 /// All kinds, in the order in which `heal` ends them. A process is restarted after the other faults
 /// of its host have ended.

@@ -10,6 +10,7 @@ use detsim_language::fault::{Fault, FaultEffect, FaultTarget, MessageClass, Netw
 use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::Span;
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
@@ -17,7 +18,6 @@ use super::nemesis::view::View;
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, choice, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::{ActiveFault, Detail, Impairs, Lifetime};
-use crate::world::WorldError;
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, heal_network, ..Kind::DEFAULT };
 

@@ -3,13 +3,13 @@
 use detsim_language::ast::{Action, Targets};
 use detsim_language::fault::{Fault, FaultEffect};
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
 use super::nemesis::{Aim, Nemesis};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
-use crate::world::WorldError;
 
 const PAUSED: ActiveFault = ActiveFault::lasting(FaultKind::Pause, &[FaultEffect::EventHeld]);
 

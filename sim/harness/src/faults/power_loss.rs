@@ -8,6 +8,7 @@ use detsim_language::fault::{DiskFault, Fault};
 use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::Percent;
 use detsim_record::{FaultEvent, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::damage::DAMAGED;
@@ -16,7 +17,6 @@ use super::injection::Injection;
 use super::kill::NONE_RAN;
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, TARGETS, parameter};
 use crate::cluster::Control;
-use crate::world::WorldError;
 
 /// How long syncs are slowed before a power loss interrupts them.
 const BUSY: Duration = Duration::from_millis(150);

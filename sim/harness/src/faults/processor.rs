@@ -7,13 +7,13 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::{Fault, FaultEffect};
 use detsim_language::value::ValueType::Span;
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
 use super::nemesis::{Aim, EVERY, FOR, Nemesis, TARGETS, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
-use crate::world::WorldError;
 
 const SLOW: ActiveFault = ActiveFault::lasting(FaultKind::Processor, &[FaultEffect::StepSlowed]);
 

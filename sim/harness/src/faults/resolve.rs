@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use detsim_language::ast::Address;
 use detsim_language::fault::Fault;
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::{Injection, Scope};
 use crate::cluster::Control;
-use crate::world::WorldError;
 
 pub const KIND: Kind = Kind { heal_network, ..Kind::DEFAULT };
 

@@ -6,6 +6,7 @@ use detsim_language::fault::Fault;
 use detsim_language::flags::setting;
 use detsim_language::value::Parameter;
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::{Injection, is_named};
@@ -15,7 +16,6 @@ use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::{changed_launch, launch};
 use crate::cluster::member::{Process, Restart};
 use crate::cluster::{Control, Source};
-use crate::world::WorldError;
 
 /// Heartbeat intervals and election timeouts, in milliseconds, within etcd's rules.
 const TIMING: [(u64, u64); 8] = [

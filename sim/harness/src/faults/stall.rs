@@ -9,13 +9,13 @@ use detsim_language::fault::{Fault, FaultEffect, Stall, StallSites};
 use detsim_language::value::ValueType::Count;
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::{FaultKind, MemberIndex};
+use detsim_world::WorldError;
 
 use super::Kind;
 use super::injection::Injection;
 use super::nemesis::{Aim, EVERY, FOR, Nemesis, TARGETS, choice, parameter};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
-use crate::world::WorldError;
 
 /// The salts of stalls are below this: enough to tell samples apart, and short in a plan.
 const SALTS: u64 = 1_000_000;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{
     App, Call, ClientId, MemberIndex, OpId, Outcome, Refused, Time, TimedClaim, Watched,
 };
+use detsim_world::{AppEvent, CallId};
 
 use super::runner::Runner;
 use super::script::apps::declaration;
 use super::supervisor::systemctl;
 use crate::stop::Stop;
-use crate::world::{AppEvent, CallId};
 
 /// The calls of applications that are under way.
 #[derive(Debug, Default)]

@@ -14,8 +14,6 @@ mod detached;
 pub mod measure;
 mod memory;
 mod obstacles;
-mod options;
-
 mod plan;
 mod policy;
 mod registry;
@@ -34,6 +32,7 @@ use detsim_language::fault::{EffectCounts, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
 use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
+use detsim_world::World;
 
 use self::plan::Head;
 use self::runner::Runner;
@@ -41,11 +40,10 @@ use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
 use self::script::quiesce::{await_starts, quiesce, settle};
 use crate::stop::Stop;
-use crate::world::World;
 
 pub use answers::hints::HINTS;
 pub use detsim_judge::Check;
-pub use options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
+pub use detsim_world::options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
 pub use plan::{is_plan, stopped_at};
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;

@@ -3,9 +3,9 @@
 use detsim_language::ast::{Action, Flag, Statement};
 use detsim_language::flags::SERVER;
 use detsim_language::{Need, Script, needs};
+use detsim_world::{Launch, World, WorldError};
 
 use super::{Options, Registry};
-use crate::world::{Launch, World, WorldError};
 
 /// The first statement that needs what a world cannot do, and why.
 pub fn obstacle(

@@ -4,8 +4,7 @@
 use detsim_language::Script;
 use detsim_language::ast::{Line, Statement};
 use detsim_language::steps::{PIN, Step};
-
-use super::options::Options;
+use detsim_world::options::Options;
 
 /// The comment above the statement at which a finding stopped the run.
 const STOPPED: &str = " The run stopped at the next line.";

@@ -11,12 +11,14 @@ use detsim_record::{
     Call, Deviation, Execution, History, MemberIndex, Observed, OpId, Outcome, PerMember, Time,
     Usage,
 };
+use detsim_world::options::{Options, Wire};
+use detsim_world::sidecars::Sidecars;
+use detsim_world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
 
 use super::app_calls::{AppCalls, app_event};
 use super::audit::{self, Audits};
 use super::detached::{PendingRequest, answered};
 use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
-use super::options::{Options, Wire};
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::supervisor::{self, Supervisors};
 use super::traffic::{ClientContext, Traffic};
@@ -27,8 +29,6 @@ use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
 use crate::omissions::Omissions;
 use crate::stop::Stop;
-use crate::world::sidecars::Sidecars;
-use crate::world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);

@@ -12,7 +12,7 @@ use super::{Clients, ROUND, VIA_INDEX, Workload, parameter};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
-    name: "kv",
+    name: detsim_world::options::KV,
     needs: &[],
     meaning: "puts and gets of random keys, for benchmarks: at a rate, or from a number of clients",
     parameters: &[

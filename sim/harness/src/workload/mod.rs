@@ -32,6 +32,8 @@ use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
 
+pub use detsim_world::options::KV;
+
 pub use self::monitor::Scraper;
 
 /// A parameter of a workload or a nemesis, with its default value.
@@ -43,9 +45,6 @@ pub const fn parameter(
 ) -> Parameter {
     Parameter { name, kind, default, meaning }
 }
-
-/// The name of the workload that exists only to be measured.
-pub const KV: &str = kv::ENTRY.name;
 
 /// Creates a workload from its settings, which include the defaults.
 pub type Build = fn(&Settings) -> Box<dyn Workload>;

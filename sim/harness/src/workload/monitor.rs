@@ -12,7 +12,7 @@ use super::{Clients, Workload, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
-    name: "monitor",
+    name: detsim_world::options::MONITOR,
     needs: &[Capability::Http],
     meaning: "one client scrapes the members' metrics in turn, and another probes their health",
     parameters: &[Parameter {

@@ -19,6 +19,12 @@ pub struct Vocabulary {
     pub rules: fn() -> Vec<(&'static str, &'static str)>,
 }
 
+impl Vocabulary {
+    /// Enough for the statements that name no workload, nemesis, option or checker.
+    pub const EMPTY: Vocabulary =
+        Vocabulary { workloads: &[], nemeses: &[], options: &[], checkers: &[], rules: Vec::new };
+}
+
 /// The position in the current line, and what the lines above it have declared.
 pub(crate) struct Parser {
     pub(super) cursor: Cursor,

@@ -8,8 +8,8 @@ use std::sync::{Arc, LazyLock};
 
 use aws_lc_rs::agreement::{self, PrivateKey, PublicKey, UnparsedPublicKey, X25519};
 use aws_lc_rs::signature::Ed25519KeyPair;
-use detsim_harness::world::host_address;
 use detsim_record::MemberIndex;
+use detsim_world::host_address;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, SanType,

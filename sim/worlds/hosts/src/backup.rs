@@ -14,12 +14,12 @@ use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema::{self, DatabaseImage, SchemaError, bucket};
 use detsim_client::convert::{alarms as alarms_of, key_value};
-use detsim_harness::world::WorldError;
-use detsim_harness::world::sidecars::Database;
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Body, Event, Header, Imported, KeyValue, Outcome, Reply};
+use detsim_world::WorldError;
+use detsim_world::sidecars::Database;
 use prost::Message;
 
 use crate::disk::{DiskTimes, VirtualDisk, digest};

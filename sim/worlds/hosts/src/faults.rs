@@ -4,13 +4,13 @@
 //! No world has to change. The process world answers a fault that it does not know with
 //! [`refusal`].
 
-use detsim_harness::world::{World, WorldError};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{
     CrashPoint, CrashTrigger, DiskFault, End, Fault, FaultEffect, MessageClass, NetworkFault,
 };
 use detsim_record::MemberIndex;
+use detsim_world::{World, WorldError};
 
 use crate::disk::{Fault as DeviceFault, OperationKind, PageCache, VirtualDisk};
 use crate::{Kernel, OnKernel, Testbed, host_at, host_of, killed};

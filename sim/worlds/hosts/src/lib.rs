@@ -19,11 +19,11 @@ use std::net::SocketAddrV4;
 use detcd::member::io::Input;
 use detcd::message::RaftMessage;
 use detsim_client::{ClientFrame, ServerFrame};
-use detsim_harness::world::{Exit, host_address};
 use detsim_kernel::HostId;
 use detsim_kernel::disk::Disk;
 use detsim_language::fault::End;
 use detsim_record::MemberIndex;
+use detsim_world::{Exit, host_address};
 
 pub use self::on_kernel::{Installation, OnKernel};
 pub use self::testbed::{Host, Testbed};

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use detsim_harness::world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 use detsim_kernel::HostId;
 use detsim_language::fault::{Fault, Stall};
 use detsim_record::{Internals, MemberIndex};
+use detsim_world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 
 use crate::{Event, Testbed};
 

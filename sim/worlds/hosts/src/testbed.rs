@@ -7,7 +7,6 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use detsim_client::{Clients, Unreadable};
-use detsim_harness::world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls};
 use detsim_kernel::disk::DiskUsage;
 use detsim_kernel::seed::Stream;
 use detsim_kernel::{HostId, Monotonic, Settings, net};
@@ -17,6 +16,7 @@ use detsim_language::fault::{CrashPoint, DiskFault, EffectCounts, FaultTarget, L
 use detsim_record::{
     Call, HostUsage, Imported, LinkUsage, MemberIndex, MemberName, OpId, PerMember, Time,
 };
+use detsim_world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls};
 
 use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;

@@ -8,7 +8,7 @@
 macro_rules! implement_world {
     ($world:ident $(<$inner:ident>)?) => { const _: () = {
         use std::time::Duration;
-        use detsim_harness::world::*;
+        use detsim_world::*;
         use detsim_kernel::seed::RandomSource;
         use detsim_language::{capability::Capabilities, fault::*};
         use detsim_record::{Call, HostUsage, Internals, MemberIndex, OpId, Time};

@@ -11,12 +11,12 @@ use detcd::planted::Planted;
 use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
-use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, WorldError};
 use detsim_hosts::backup::{Snapshot, disk_with, put_file};
 use detsim_hosts::{host_of, path};
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex};
+use detsim_world::{BackupStatus, Backups, Exit, Restore, WorldError};
 
 use super::LoopWorld;
 use super::process::{Process, parse};

@@ -8,12 +8,12 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use detcd_os::usage::thread_cpu_time;
-use detsim_harness::world::{Clients, Hosts, Simulation, World, WorldEvent};
 use detsim_judge::check::{self, Checker, Selection};
 use detsim_record::{
     Blob, Call, CheckReport, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome,
     Put, Range, Time,
 };
+use detsim_world::{Clients, Hosts, Simulation, World, WorldEvent};
 
 use crate::{LoopWorld, Options};
 

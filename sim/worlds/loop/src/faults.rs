@@ -4,12 +4,12 @@
 
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;
-use detsim_harness::world::WorldError;
 use detsim_hosts::{Testbed, host_at, host_of};
 use detsim_language::fault::{
     CrashPoint, CrashTrigger, DiskFault, Fault, FaultEffect, MessageClass, NetworkFault, Side,
 };
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use super::{LoopWorld, Process, Shared};
 

@@ -30,9 +30,6 @@ use detcd::storage::backend::BoltEngine;
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detsim_client::Dialect;
-use detsim_harness::interner::Interner;
-pub use detsim_harness::run::Wire;
-use detsim_harness::world::{Hosts, Launch};
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
 use detsim_hosts::{CLIENTS, Testbed, host_of, with_kernel_capabilities};
@@ -42,6 +39,9 @@ use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{LinkQuality, MessageClass};
 use detsim_record::{MemberIndex, MemberName, PerMember, Time};
+use detsim_world::interner::Interner;
+pub use detsim_world::options::Wire;
+use detsim_world::{Hosts, Launch};
 use rand_chacha::rand_core::RngCore;
 
 use self::log::HostLog;
@@ -197,21 +197,21 @@ pub struct LoopWorld {
 
 /// A fresh loop world for a script's options and a seed.
 pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
-    let options = detsim_harness::run::Options::of(script, seed);
+    let options = detsim_world::options::Options::of(script, seed);
     with_wire(&options, seed, options.wire())
 }
 
 /// Like [`loop_world`], but the bytes between hosts arrive only if the caller carries them, with
 /// [`LoopWorld::take_parcels`]. So all links carry bytes, whatever `option wire=` says.
 pub fn carried(script: &Script, seed: u64) -> LoopWorld {
-    let mut world = with_wire(&detsim_harness::run::Options::of(script, seed), seed, Wire::Bytes);
+    let mut world = with_wire(&detsim_world::options::Options::of(script, seed), seed, Wire::Bytes);
     world.shared.testbed.kernel.use_carrier();
     let reason = "the other simulator's network adds latency of its own";
     world.shared.testbed.capabilities.deny(Capability::ExactLatency, reason);
     world
 }
 
-fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> LoopWorld {
+fn with_wire(options: &detsim_world::options::Options, seed: u64, wire: Wire) -> LoopWorld {
     let mut settings = Options::new(seed);
     settings.peers.latency = options.latency();
     settings.clients.latency = options.latency();

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use detsim_client::tap::Taps;
-use detsim_harness::world::{AppEvent, WorldEvent};
 use detsim_hosts::clients::socket_of;
 use detsim_hosts::{CLIENTS, Event, client_address};
 use detsim_kernel::net::{Cargo, Parcel, SocketId};
 use detsim_record::MemberIndex;
+use detsim_world::{AppEvent, WorldEvent};
 
 use super::LoopWorld;
 

@@ -2,10 +2,10 @@
 
 use detcd::config::{Config, flags};
 use detcd::report::{Level, LogLine};
-use detsim_harness::world::{Exit, Launch, WorldError, WorldEvent, host_address};
 use detsim_hosts::{Event, Task, address, client_address, host_of};
 use detsim_language::flags::host_name;
 use detsim_record::MemberIndex;
+use detsim_world::{Exit, Launch, WorldError, WorldEvent, host_address};
 
 use super::LoopWorld;
 use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};

@@ -8,10 +8,10 @@ mod watches;
 
 use std::time::Duration;
 
-use detsim_harness::world::{Clients, Faults, Hosts, World, WorldEvent};
 use detsim_language::fault::Fault;
 use detsim_language::fault::{End, MessageClass, NetworkFault};
 use detsim_record::{Blob, Call, MemberIndex, OpId, Outcome, Put, Range};
+use detsim_world::{Clients, Faults, Hosts, World, WorldEvent};
 
 use super::{LoopWorld, Options, Wire};
 

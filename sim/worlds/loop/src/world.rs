@@ -1,10 +1,10 @@
 //! Implements the traits through which the runner drives the loop world.
 
-use detsim_harness::world::{Backups, Exit, Hosts, Launch, MemberStatus, WorldError, WorldEvent};
 use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed};
 use detsim_kernel::HostId;
 use detsim_language::fault::Fault;
 use detsim_record::{Evidence, Internals, MemberIndex, MemberName};
+use detsim_world::{Backups, Exit, Hosts, Launch, MemberStatus, WorldError, WorldEvent};
 
 use super::observer::raft_view;
 use super::process::Process;

@@ -9,9 +9,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use detsim_harness::world::WorldError;
 use detsim_record::MemberIndex;
 use detsim_servers::Flags;
+use detsim_world::WorldError;
 use rustix::net::{self, AddressFamily, SocketType};
 
 /// The maximum number of members in a world.

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, SyncSender};
 
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
-use detsim_harness::world::{AppEvent, Program, World, WorldError, WorldEvent};
 use detsim_record::{MemberIndex, Time};
+use detsim_world::{AppEvent, Program, World, WorldError, WorldEvent};
 
 use crate::relay::Overheard;
 use crate::{CERTIFICATES, ProcessWorld};

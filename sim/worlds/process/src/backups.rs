@@ -5,12 +5,12 @@ use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
 use detcd::proto::etcdserverpb::SnapshotResponse;
-use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, WorldError, WorldEvent};
 use detsim_hosts::backup;
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex, Outcome};
 use detsim_servers::tool;
+use detsim_world::{BackupStatus, Backups, Exit, Restore, WorldError, WorldEvent};
 
 use super::{ProcessWorld, confine, failed};
 

@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use detsim_harness::world::{Launch, WorldError};
 use detsim_language::capability::Capability;
 use detsim_language::flags;
 use detsim_record::{MemberIndex, PerMember};
 use detsim_servers::{Flags, add_defaults};
+use detsim_world::{Launch, WorldError};
 
 use crate::{NAME, ProcessWorld};
 

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::{Faults, World, WorldError};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{
     DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget, LinkQuality, MessageClass,
     NetworkFault,
 };
 use detsim_record::MemberIndex;
+use detsim_world::{Faults, World, WorldError};
 
 use crate::host::Host;
 use crate::{ProcessWorld, damage};

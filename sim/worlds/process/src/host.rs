@@ -13,8 +13,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use detsim_harness::world::{Exit, Program, WorldError};
 use detsim_servers::log;
+use detsim_world::{Exit, Program, WorldError};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };

@@ -1,8 +1,8 @@
 //! Builds the command line that starts a member.
 
-use detsim_harness::world::{Hosts, Launch, WorldError};
 use detsim_record::MemberIndex;
 use detsim_servers::{Flags, Place, Server, add_defaults, tls};
+use detsim_world::{Hosts, Launch, WorldError};
 
 use super::{CERTIFICATES, ProcessWorld, confine, failed};
 

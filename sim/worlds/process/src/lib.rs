@@ -38,10 +38,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detsim_client as client;
-use detsim_harness::world::{
-    Backups, Clients, Detail, Hosts, Launch, LoginScope, MemberStatus, RawResponse, Simulation,
-    World, WorldError, WorldEvent,
-};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_record::{
     Call, Evidence, History, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
@@ -49,6 +45,10 @@ use detsim_record::{
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError, log};
+use detsim_world::{
+    Backups, Clients, Detail, Hosts, Launch, LoginScope, MemberStatus, RawResponse, Simulation,
+    World, WorldError, WorldEvent,
+};
 
 use self::address::{Addresses, MEMBERS_MAX};
 use self::apps::{App, Connections};
@@ -273,7 +273,7 @@ impl ProcessWorld {
     }
 
     /// Has the clients do what a run's options ask for.
-    pub fn use_options(&mut self, options: &detsim_harness::run::Options, seed: u64) {
+    pub fn use_options(&mut self, options: &detsim_world::options::Options, seed: u64) {
         self.clients.follow(options, seed);
         self.sockets.set_window(options.client_window());
     }
@@ -538,7 +538,7 @@ impl Hosts for ProcessWorld {
 
 impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        let call = detsim_harness::world::with_urls(call, |url| self.addresses.localize(url));
+        let call = detsim_world::with_urls(call, |url| self.addresses.localize(url));
         self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
         // At once: a fault may be next.
         self.sockets.flush(&mut self.clients);

@@ -19,11 +19,11 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use detsim_harness::world::WorldError;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::fault::{EffectCounts, FaultEffect};
 use detsim_language::fault::{End, LinkQuality};
 use detsim_record::MemberIndex;
+use detsim_world::WorldError;
 
 use self::pipe::{Ends, Tapped, carry};
 pub use self::tap::Overheard;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use detcd::api::ApiError;
 use detcd::member::io::Credentials;
-use detsim_harness::world::{MemberStatus, WorldEvent};
 use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 use detsim_servers::log;
+use detsim_world::{MemberStatus, WorldEvent};
 
 use crate::{Member, ProcessWorld, direct};
 

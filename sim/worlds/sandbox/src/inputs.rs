@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use detsim_client::app;
 use detsim_guest::abi::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
-use detsim_harness::world::{Program, WorldError};
+use detsim_world::{Program, WorldError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

@@ -17,7 +17,7 @@ mod process;
 mod symbols;
 mod world;
 
-use detsim_harness::world::WorldError;
+use detsim_world::WorldError;
 
 pub use self::apps::WithApps;
 pub use self::checkpoints::Checkpoints;

@@ -1,6 +1,6 @@
 //! The objects of Kubernetes in all files: their documents, and the items of their lists.
 
-use detsim_harness::configuration::yaml;
+use detsim_settings::yaml;
 use serde_json::Value;
 
 use crate::files::Text;

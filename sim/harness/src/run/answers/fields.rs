@@ -2,8 +2,7 @@
 
 use detsim_language::response::{Comparison, ends_with_words, integer};
 use detsim_language::value::quoted_if_needed;
-
-use crate::world::FieldValue;
+use detsim_world::FieldValue;
 
 /// How many paths a message lists.
 const SHOWN: usize = 24;

@@ -9,11 +9,11 @@ use detsim_record::{
     AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, TxnOpReply,
     TxnReply,
 };
+use detsim_world::{Detail, RawResponse};
 
 use self::hints::hint;
 use super::runner::{Ended, Runner};
 use crate::stop::Stop;
-use crate::world::{Detail, RawResponse};
 
 /// How much of the response the expectations of an operation need. A later line may ask anything
 /// of a watch that stays open.

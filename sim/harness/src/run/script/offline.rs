@@ -7,6 +7,7 @@
 use detsim_language::ast::{Answer, Origin, Restore, Statement, Target, Targets};
 use detsim_language::value::{Settings, Value};
 use detsim_record::{Body, Call, Imported, MemberIndex, Outcome};
+use detsim_world::{Exit, IMPORTED_INDEX};
 
 use super::restores::{OPERATOR_DELAY, restore, tool_ends};
 use crate::cluster::active_faults::ActiveFault;
@@ -15,7 +16,6 @@ use crate::run::actions::await_stopped;
 use crate::run::answers::compare;
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
-use crate::world::{Exit, IMPORTED_INDEX};
 
 /// The name of the snapshot that `preload` imports.
 const PRELOADED: &str = "preloaded";

@@ -9,13 +9,13 @@ use std::time::Duration;
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
 use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Outcome};
+use detsim_world::{Exit, Restore};
 
 use super::offline::{idle_hosts, unmet};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::{expand, launch, listed, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
-use crate::world::{Exit, Restore};
 
 /// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
 const WITHIN: Duration = Duration::from_secs(1_800);

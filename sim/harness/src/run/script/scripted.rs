@@ -8,13 +8,13 @@ use std::time::Duration;
 use detsim_language::ast;
 use detsim_language::ast::{Answer, Operation, Request, Target, WatchEnd};
 use detsim_record::{AlarmEntry, Body, Call, MemberIndex, Outcome, Reply, Time};
+use detsim_world::Detail;
 
 use crate::run::answers::{detail, require};
 use crate::run::calls::{LookupResult, call_with_lookup, lookup};
 use crate::run::runner::{Ended, Runner};
 use crate::run::watches;
 use crate::stop::Stop;
-use crate::world::Detail;
 
 /// The error before the cluster version is decided. The request has no effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";

@@ -7,12 +7,13 @@ use detsim_judge::defects::{NEWEST_MINOR, Workaround};
 use detsim_language::ast::{Named, Target};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
+use detsim_world::options::KV;
+use detsim_world::options::Options;
 
-use crate::run::options::Options;
 use crate::run::registry::Registry;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::workload::{KV, Scraper};
+use crate::workload::Scraper;
 
 const AVOID: &str = "avoid";
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use detsim_record::MemberIndex;
+use detsim_settings::Flags;
+use detsim_world::WorldError;
 
 use super::policy::Kind;
-use crate::configuration::Flags;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::world::WorldError;
 
 /// Given the path of a unit or a manifest, and the texts of a host's files by their paths, it
 /// returns the flags and variables that etcd gets, or why that cannot be told.

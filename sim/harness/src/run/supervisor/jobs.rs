@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use detsim_language::ast::{Action, StartAction};
 use detsim_record::{MemberIndex, Time};
+use detsim_world::CallId;
 
 use super::files;
 use crate::cluster::Source;
@@ -11,7 +12,6 @@ use crate::cluster::member::{Process, Restart};
 use crate::run::actions::act;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::world::CallId;
 
 /// How often a job looks at its member. It keeps its own time, because the runner wakes at other
 /// moments when it replays a plan.

@@ -2,13 +2,13 @@
 //! kept.
 
 use detsim_record::MemberIndex;
+use detsim_world::{CallId, WorldError};
 
 use super::jobs::{self, Verb};
 use super::policy::Kind;
 use super::{KUBELET_UNITS, files, kubectl};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::world::{CallId, WorldError};
 
 const SUPPORTED: &str = "it has only `systemctl start`, `stop`, `restart`, `is-active`, `status`, \
     `enable`, `cat`, `list-units`, `reset-failed` and `daemon-reload`";

@@ -18,13 +18,13 @@ use detsim_record::{
     Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
     WatchMessage, Watched,
 };
+use detsim_world::interner::Interner;
+use detsim_world::options::Options;
+use detsim_world::{LoginScope, World};
 
 use self::failover::{Failover, RETRY};
 use self::pacing::{Schedule, Turns};
-use super::options::Options;
-use crate::interner::Interner;
 use crate::workload::{Clients, Workload};
-use crate::world::{LoginScope, World};
 
 /// The issuer of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,12 +18,12 @@ use detcd::member::io::Input;
 use detcd::report::{Level, LogLine};
 use detcd::time::{Monotonic, Now, Wall};
 use detcd_wire::node::{Node, UNREADABLE};
-use detsim_harness::world::Exit;
 use detsim_hosts::{Event, Frame, Kernel, Task, host_of};
 use detsim_kernel::HostId;
 use detsim_kernel::effects::FaultEffect;
 use detsim_kernel::seed::Draw;
 use detsim_record::MemberIndex;
+use detsim_world::Exit;
 
 use self::sockets::Sockets;
 pub use self::sockets::{CLIENT_PORT, PEER_PORT};

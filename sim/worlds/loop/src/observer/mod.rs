@@ -159,7 +159,7 @@ impl Observer {
             at,
             cluster: 0,
             generation: 0,
-            index: detsim_harness::world::IMPORTED_INDEX,
+            index: detsim_world::IMPORTED_INDEX,
             term: 1,
             command: Command::Imported(Box::new(imported)),
             op: None,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::{Clients, Faults, WorldEvent};
 use detsim_language::fault::Fault;
 use detsim_language::fault::{End, LinkQuality, NetworkFault};
 use detsim_record::{Body, Call, OpId, Outcome};
+use detsim_world::{Clients, Faults, WorldEvent};
 
 use super::{N1, ask, get, put, run};
 use crate::{LoopWorld, Options, Wire};

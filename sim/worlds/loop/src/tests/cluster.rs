@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::{Clients, Faults, Hosts, Simulation, WorldError, WorldEvent};
 use detsim_language::fault::Fault;
 use detsim_language::fault::{DiskFault, End, MessageClass, NetworkFault};
 use detsim_record::{Body, Command, MemberIndex, MemberName, OpId, Outcome, RaftEvent};
+use detsim_world::{Clients, Faults, Hosts, Simulation, WorldError, WorldEvent};
 
 use super::{N1, N2, N3, ask, get, leader, next, put, run};
 use crate::{LoopWorld, Options, Wire};

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use detcd_wire::node::UNREADABLE;
-use detsim_harness::world::{Faults, Hosts, WorldEvent};
 use detsim_hosts::CLIENTS;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{
@@ -10,6 +9,7 @@ use detsim_language::fault::{
     MessageClass, NetworkFault, Side,
 };
 use detsim_record::Outcome;
+use detsim_world::{Faults, Hosts, WorldEvent};
 
 use super::{N1, N2, ask, cut, leader, next, on_both_wires, put, run};
 use crate::{LoopWorld, Wire};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::World;
-use detsim_harness::world::{Clients, Faults, Hosts};
 use detsim_hosts::host_of;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{DiskFault, End, MessageClass, NetworkFault};
 use detsim_record::{Call, MemberIndex, OpId, Outcome};
+use detsim_world::World;
+use detsim_world::{Clients, Faults, Hosts};
 
 use super::{N1, ask, cut, get, on_both_wires, outcome, put, run};
 use crate::{LoopWorld, guest};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_harness::world::{Clients, Faults, Hosts, WorldEvent};
 use detsim_hosts::host_of;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{End, NetworkFault};
 use detsim_record::{Blob, Call, OpId, Outcome, Put, Watch, WatchMessage};
+use detsim_world::{Clients, Faults, Hosts, WorldEvent};
 
 use super::{N1, on_both_wires, run};
 use crate::{LoopWorld, Options, Wire, guest};

@@ -13,10 +13,6 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detsim_client::{self as client, ClientEvent};
-use detsim_harness::world::{
-    Backups, Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus,
-    RawResponse, Simulation, World, WorldError, WorldEvent,
-};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
@@ -26,6 +22,10 @@ use detsim_record::{
     WatchMessage,
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
+use detsim_world::{
+    Backups, Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus,
+    RawResponse, Simulation, World, WorldError, WorldEvent,
+};
 
 pub use self::admission::refusal;
 use self::namespace::{Namespace, has_written, renumber};
@@ -100,7 +100,7 @@ fn nonce() -> u64 {
 
 impl ExternalWorld {
     /// Gives the clients the connections and the windows that a run's options ask for.
-    pub fn use_options(&mut self, options: &detsim_harness::run::Options) {
+    pub fn use_options(&mut self, options: &detsim_world::options::Options) {
         self.clients.use_connections(options.connections());
         self.sockets.set_window(options.client_window());
         // The connections that have examined the cluster have the default window.

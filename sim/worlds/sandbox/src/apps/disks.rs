@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io;
 
-use detsim_harness::world::Launch;
-use detsim_harness::world::sidecars::{DataDirectory, Database};
 use detsim_hosts::backup::{identify, put_file};
 use detsim_hosts::disk::{PageCache, VirtualDisk};
 use detsim_hosts::wal::WalReader;
 use detsim_hosts::{path, resolve};
 use detsim_kernel::disk::{Disk, digest};
+use detsim_world::Launch;
+use detsim_world::sidecars::{DataDirectory, Database};
 
 /// bbolt's magic number, which follows the header of the first page.
 const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
-use detsim_harness::world::{AppEvent, Program, WorldError, WorldEvent};
 use detsim_hosts::{Event, OnKernel, host_of};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
+use detsim_world::{AppEvent, Program, WorldError, WorldEvent};
 
 use self::disks::Databases;
 use self::sidecars::Commands;

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use detsim_harness::world::sidecars::{DataDirectory, Database, Sidecars};
-use detsim_harness::world::{AppEvent, CallId, Launch, Program, WorldError};
 use detsim_hosts::backup::identify;
 use detsim_hosts::clients::socket_of;
 use detsim_hosts::{Event, Installation, OnKernel, host_of, killed, path};
 use detsim_kernel::disk::Disk;
 use detsim_kernel::net::SocketId;
 use detsim_record::{MemberIndex, Time};
+use detsim_world::sidecars::{DataDirectory, Database, Sidecars};
+use detsim_world::{AppEvent, CallId, Launch, Program, WorldError};
 
 use super::{WithApps, disks};
 use crate::process::{Command, on_loopback};

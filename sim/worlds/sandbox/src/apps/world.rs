@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::sidecars::Sidecars;
-use detsim_harness::world::{
-    Backups, Exit, GuestProcess, Hosts, Launch, MemberStatus, WorldError, WorldEvent,
-};
 use detsim_hosts::{Event, OnKernel, Testbed, killed};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{End, Fault, Stall};
 use detsim_record::{Evidence, Internals, MemberIndex, MemberName, Release};
+use detsim_world::sidecars::Sidecars;
+use detsim_world::{
+    Backups, Exit, GuestProcess, Hosts, Launch, MemberStatus, WorldError, WorldEvent,
+};
 
 use super::WithApps;
 use crate::process::Process;

@@ -22,11 +22,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use detsim_guest::abi::ENOENT;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
-use detsim_harness::world::{Exit, GuestProcess};
 use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
 use detsim_kernel::{HostId, Monotonic, Time};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
+use detsim_world::{Exit, GuestProcess};
 use rand_chacha::rand_core::RngCore;
 
 pub use self::files::layout::Userland;

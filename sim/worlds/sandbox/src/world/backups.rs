@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use detsim_harness::world::{
-    BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
-};
 use detsim_hosts::host_of;
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex, MemberName, Time};
 use detsim_servers::tool;
+use detsim_world::{
+    BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
+};
 
 use super::SandboxWorld;
 use crate::NAME;

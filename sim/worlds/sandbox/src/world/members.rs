@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, Processor};
-use detsim_harness::world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, host_of, resolve};
 use detsim_kernel::HostId;
@@ -16,6 +15,7 @@ use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, StatusSample, Time,
 };
 use detsim_servers::{Place, add_defaults, log, tls, tool};
+use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};

@@ -12,8 +12,6 @@ mod stalls;
 use std::sync::Arc;
 use std::time::Duration;
 
-use detsim_harness::run::{CpuCosts, Options};
-use detsim_harness::world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{
     CLIENTS, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
@@ -26,6 +24,8 @@ use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
 use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
 use detsim_servers::Server;
 use detsim_servers::tls::{NO_HTTP, Tls};
+use detsim_world::options::{CpuCosts, Options};
+use detsim_world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 
 use self::members::Member;
 use self::observer::Observer;

@@ -3,11 +3,11 @@
 
 use std::net::SocketAddrV4;
 
-use detsim_harness::world::Launch;
 use detsim_hosts::{CLIENTS, address, host_of, path};
 use detsim_language::fault::{Certificate, End, Installed};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::{self, pem};
+use detsim_world::Launch;
 
 use super::SandboxWorld;
 use super::members::PemFile;

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use detsim_guest::protocol::{Event, Stalls};
-use detsim_harness::world::{World, WorldError, WorldEvent};
 use detsim_hosts::{Task, host_of};
 use detsim_kernel::trace::TraceHasher;
 use detsim_language::fault::{CrashPoint, CrashTrigger, FaultEffect, Side, Stall, StallSites};
 use detsim_record::{MemberIndex, ThreadStall};
 use detsim_servers::Server;
+use detsim_world::{World, WorldError, WorldEvent};
 
 use super::SandboxWorld;
 use crate::cannot;

@@ -6,6 +6,8 @@
 //! [`Simulation`]. A script that needs more than its world's capabilities is skipped before it
 //! starts.
 
+pub mod interner;
+pub mod options;
 pub mod sidecars;
 
 use std::borrow::Cow;
@@ -27,10 +29,10 @@ use detsim_record::{
     Call, Claim, Evidence, History, HostUsage, Imported, Internals, MemberIndex, MemberName,
     NemesisEvent, OpId, Outcome, Release, Time,
 };
+use detsim_settings::{Flags, value_of};
 use thiserror::Error;
 
 use self::sidecars::{Database, Sidecars};
-use crate::configuration::{Flags, value_of};
 
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]

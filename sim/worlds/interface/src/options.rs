@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use detsim_judge::check::Exemption;
 use detsim_kernel::seed::{Draw, Streams};
-use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Statement};
 use detsim_language::capability::Capability;
-use detsim_language::needs;
 use detsim_language::value::{Parameter, Settings, Value, ValueType, assignments};
+use detsim_language::{Script, Vocabulary, statement_needs};
 use detsim_record::Policy;
 
-use super::VOCABULARY;
+/// The name of the workload that exists only to be measured.
+pub const KV: &str = "kv";
+
+/// The name of the workload that scrapes metrics over HTTP.
+pub const MONITOR: &str = "monitor";
 
 /// What links carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -343,14 +346,20 @@ pub struct CpuCosts {
 fn is_measuring(statement: &Statement) -> bool {
     match statement {
         Statement::Workload(it) => {
-            it.kind == crate::workload::KV
-                || matches!(it.settings.get("rate"), Some(Value::Ramp(..)))
+            it.kind == KV || matches!(it.settings.get("rate"), Some(Value::Ramp(..)))
         }
         Statement::Expect(expect) => matches!(expect, Expect::Budget(_)),
         Statement::Option(it) => it.has("measure") || it.has("benchmark"),
         Statement::Do(action) => matches!(action, Action::Cores(..)),
         other => matches!(other, Statement::WarmUp(_)),
     }
+}
+
+/// Whether a statement causes traffic that exists only as bytes: HTTP, or that of an application.
+fn needs_bytes(statement: &Statement) -> bool {
+    let needs = statement_needs(statement, Vocabulary::EMPTY);
+    matches!(statement, Statement::Workload(it) if it.kind == MONITOR)
+        || needs.iter().any(|it| matches!(it, Capability::Apps | Capability::Http))
 }
 
 /// Reduces an option's values to one, chosen by the seed.
@@ -401,7 +410,6 @@ impl Options {
         }
         // The last setting wins.
         given.0.reverse();
-        let has_no_typed_form = [Capability::Apps, Capability::Http];
         if script.steps().iter().any(|step| is_measuring(step.statement)) {
             let costs =
                 CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
@@ -413,9 +421,7 @@ impl Options {
         if script.statements().any(|(_, it)| draws_flags(it)) {
             given.0.push(("translate-flags".to_owned(), Value::Switch));
         }
-        if given.has("benchmark")
-            || needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability))
-        {
+        if given.has("benchmark") || script.statements().any(|(_, it)| needs_bytes(it)) {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
         }
         if given.has("benchmark") {

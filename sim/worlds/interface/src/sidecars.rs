@@ -4,7 +4,7 @@
 
 use detsim_record::{Imported, MemberIndex, Time};
 
-use crate::world::{CallId, Launch};
+use crate::{CallId, Launch};
 
 /// What is in a database file of etcd, such as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,14 +26,14 @@ impl Interner {
     }
 
     /// Interns the values that a range has returned.
-    pub(crate) fn intern_range(&mut self, outcome: &mut Outcome) {
+    pub fn intern_range(&mut self, outcome: &mut Outcome) {
         if let Outcome::Ok(Reply { body: Body::Range(range), .. }) = outcome {
             self.intern_values(&mut range.kvs);
         }
     }
 
     /// Interns the new and the previous values of events.
-    pub(crate) fn intern_events(&mut self, message: &mut WatchMessage) {
+    pub fn intern_events(&mut self, message: &mut WatchMessage) {
         for event in &mut message.events {
             self.intern_values(std::iter::once(&mut event.kv).chain(&mut event.prev_kv));
         }

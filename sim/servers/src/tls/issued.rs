@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use detsim_language::fault::Certificate;
+use detsim_world::tls::{Connector, Encryption};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer,
@@ -78,18 +79,15 @@ impl TimeProvider for At {
     }
 }
 
-impl Client {
-    /// A session with the server of this name or address, at this Unix time. `protocol` is offered
-    /// by ALPN: "h2" or "http/1.1".
-    ///
-    /// # Panics
-    ///
-    /// If a field was not made by [`pem`].
-    pub fn session(&self, host: &str, now: Duration, protocol: &str) -> Session {
+impl Connector for Client {
+    /// Panics if a field was not made by [`pem`].
+    fn connect(&self, host: &str, now: Duration, protocol: &str) -> Box<dyn Encryption> {
         let config = self.config(now, protocol).expect("these are our own certificates");
-        Session::new(Arc::new(config), host)
+        Box::new(Session::new(Arc::new(config), host))
     }
+}
 
+impl Client {
     fn config(&self, now: Duration, protocol: &str) -> Result<ClientConfig, Box<dyn Error>> {
         let mut roots = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(self.trusted.as_bytes()) {

@@ -5,11 +5,13 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use aws_lc_rs::agreement::{self, PrivateKey, PublicKey, UnparsedPublicKey, X25519};
 use aws_lc_rs::signature::Ed25519KeyPair;
 use detsim_record::MemberIndex;
 use detsim_world::host_address;
+use detsim_world::tls::{Connector, Encryption};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, SanType,
@@ -159,6 +161,13 @@ impl Tls {
     }
 }
 
+impl Connector for Tls {
+    /// All members have the same certificate, so the server makes no difference.
+    fn connect(&self, _host: &str, _now: Duration, _protocol: &str) -> Box<dyn Encryption> {
+        Box::new(self.session())
+    }
+}
+
 impl Session {
     /// A session with a server. No certificate has a name that is malformed.
     pub(super) fn new(config: Arc<ClientConfig>, host: &str) -> Session {
@@ -169,20 +178,16 @@ impl Session {
         session.set_buffer_limit(None);
         Session(Box::new(session))
     }
+}
 
-    /// The alert with which a failed session tells the server why.
-    pub fn alert(&mut self) -> Vec<u8> {
+impl Encryption for Session {
+    fn alert(&mut self) -> Vec<u8> {
         let mut records = Vec::new();
         while self.0.wants_write() && self.0.write_tls(&mut records).is_ok() {}
         records
     }
 
-    /// Appends the records for `plain`, and those of the handshake, to `records`.
-    ///
-    /// # Errors
-    ///
-    /// If the session has failed.
-    pub fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
+    fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
         self.0.writer().write_all(plain)?;
         while self.0.wants_write() {
             self.0.write_tls(records)?;
@@ -190,12 +195,7 @@ impl Session {
         Ok(())
     }
 
-    /// Appends what `records` carry to `plain`.
-    ///
-    /// # Errors
-    ///
-    /// For an alert, `close_notify` among them.
-    pub fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
+    fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
         while !records.is_empty() {
             self.0.read_tls(&mut records)?;
             self.0.process_new_packets().map_err(io::Error::other)?;

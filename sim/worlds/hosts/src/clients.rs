@@ -9,7 +9,7 @@ use detsim_client::{
 use detsim_kernel::HostId;
 use detsim_kernel::net::SocketId;
 use detsim_record::{OpId, Time};
-use detsim_servers::tls::{self, Session, Tls};
+use detsim_world::tls::{Connector, Encryption};
 
 use crate::{Event, Frame, Kernel};
 
@@ -33,11 +33,11 @@ pub struct Connections {
     /// The `host:port` of each endpoint.
     pub endpoints: Vec<String>,
     /// With `--tls`, what all connections use.
-    pub tls: Option<&'static Tls>,
+    pub tls: Option<&'static dyn Connector>,
     /// Otherwise, the endpoints that use TLS, each with the name that its certificate must have.
     pub server_names: BTreeMap<usize, String>,
     /// The certificates for those endpoints.
-    pub certificates: tls::Client,
+    pub certificates: Option<Box<dyn Connector>>,
     /// With [`Encoding::Bytes`], the operation of each unary call, by socket and HTTP/2 stream.
     /// Stream 0 is the last call of a connection of HTTP/1.1.
     pub operations: BTreeMap<(SocketId, u32), OpId>,
@@ -53,7 +53,7 @@ pub struct Connections {
 struct Connection {
     endpoint: usize,
     socket: SocketId,
-    tls: Option<Session>,
+    tls: Option<Box<dyn Encryption>>,
     /// `None` with [`Encoding::Typed`].
     codec: Option<Codec>,
 }
@@ -186,7 +186,7 @@ impl KernelSockets<'_> {
         let mut plain = Vec::new();
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
         let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
-        let alert = tls.as_mut().filter(|_| !is_alive).map(Session::alert).unwrap_or_default();
+        let alert = tls.as_mut().filter(|_| !is_alive).map(|tls| tls.alert()).unwrap_or_default();
         let codec = codec.as_mut().expect("a server answers typed frames with typed frames");
         let (frames, unreadable) = match codec.decode(if tls.is_some() { &plain } else { bytes }) {
             Ok(frames) => (frames, None),
@@ -215,11 +215,11 @@ impl Sockets for KernelSockets<'_> {
 
     fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
         let Connections { host, tls, server_names, certificates, .. } = &*self.connections;
-        let tls = tls.map(Tls::session).or_else(|| {
-            let name = server_names.get(&endpoint)?;
+        let name = server_names.get(&endpoint).map(String::as_str);
+        let tls = tls.or(name.and(certificates.as_deref())).map(|connector| {
             let now = Duration::from_nanos(self.kernel.clocks(*host).wall.0.max(0) as u64);
             let protocol = if matches!(speech.0, Protocol::Http) { "http/1.1" } else { "h2" };
-            Some(certificates.session(name, now, protocol))
+            connector.connect(name.unwrap_or_default(), now, protocol)
         });
         let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;
         let socket =

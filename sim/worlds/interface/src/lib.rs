@@ -9,6 +9,7 @@
 pub mod interner;
 pub mod options;
 pub mod sidecars;
+pub mod tls;
 
 use std::borrow::Cow;
 use std::fmt;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use detsim_client::{ClientFrame, Clients, Codec, ConnectionId, Sockets, Speech};
 use detsim_record::Time;
 use detsim_servers::tls::{Session, Tls};
+use detsim_world::tls::Encryption;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields};
 use detsim_servers::tls::{Session, Tls};
+use detsim_world::tls::Encryption;
 
 /// The maximum flow-control window, so that it never limits the server.
 const WINDOW_BYTES: u32 = (1 << 31) - 1;

@@ -112,7 +112,7 @@ impl Hosts for SandboxWorld {
         let peer_url = self.peer_url(member);
         let client_url = self.client_url(member);
         let place = Place { name, data_dir, peer_url, client_url }.flags();
-        let tls = self.testbed.connections.tls;
+        let tls = self.tls;
         let folder = Path::new(CERTIFICATES);
         let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(folder)));
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));

@@ -23,7 +23,7 @@ use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
 use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
 use detsim_servers::Server;
-use detsim_servers::tls::{NO_HTTP, Tls};
+use detsim_servers::tls::{self, NO_HTTP, Tls};
 use detsim_world::options::{CpuCosts, Options};
 use detsim_world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 
@@ -60,6 +60,10 @@ pub struct SandboxWorld {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// Where they note the lines that they execute, if anywhere.
     pub coverage: Option<Arc<RunCoverage>>,
+    /// With `--tls`, the certificate of all members and clients.
+    tls: Option<&'static Tls>,
+    /// Otherwise, those that the script has given to the clients.
+    certificates: tls::Client,
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
@@ -122,13 +126,16 @@ impl SandboxWorld {
         link: LinkQuality,
         window_bytes: u64,
     ) -> SandboxWorld {
-        let connections = Connections::new(CLIENTS, Encoding::BatchedBytes, window_bytes);
+        let mut connections = Connections::new(CLIENTS, Encoding::BatchedBytes, window_bytes);
+        connections.certificates = Some(Box::new(tls::Client::default()));
         SandboxWorld {
             testbed: Testbed::new(NAME, capabilities(servers), settings, link, connections),
             servers: servers.to_vec(),
             inputs: Arc::default(),
             checkpoints: None,
             coverage: None,
+            tls: None,
+            certificates: tls::Client::default(),
             members: Vec::new(),
             roles: Vec::new(),
             stalls: Vec::new(),
@@ -144,6 +151,7 @@ impl SandboxWorld {
 
     /// Makes every connection use mutual TLS. Call it before members start.
     pub fn use_tls(&mut self, tls: &'static Tls) {
+        self.tls = Some(tls);
         self.testbed.connections.tls = Some(tls);
         self.testbed.capabilities.deny(Capability::Http, NO_HTTP);
     }

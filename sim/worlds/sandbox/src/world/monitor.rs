@@ -13,6 +13,7 @@ use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
 use detsim_record::{Body, Call, OpId, Outcome, RaftState, Reply};
 use detsim_servers::tls::{self, Tls};
+use detsim_world::tls::Connector;
 
 use super::setup::Endpoint;
 
@@ -59,7 +60,8 @@ pub struct Monitor {
 impl Monitor {
     pub fn new(host: HostId, endpoint: Endpoint, tls: Option<&'static Tls>) -> Monitor {
         let mut connections = Connections::new(host, Encoding::BatchedBytes, 64 << 10);
-        (connections.endpoints, connections.tls) = (vec![endpoint.address], tls);
+        connections.endpoints = vec![endpoint.address];
+        connections.tls = tls.map(|tls| tls as &dyn Connector);
         connections.server_names.extend(endpoint.server_name.map(|name| (0, name)));
         let client = connections.new_clients();
         let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
@@ -79,7 +81,7 @@ impl Monitor {
 
     /// Sets the certificates of its later connections.
     pub fn use_certificates(&mut self, certificates: tls::Client) {
-        self.connections.certificates = certificates;
+        self.connections.certificates = Some(Box::new(certificates));
     }
 
     /// Whether the server may have gone on since it last answered, and will say so soon.

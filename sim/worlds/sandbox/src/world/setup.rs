@@ -46,7 +46,7 @@ impl SandboxWorld {
         let began_s = (kernel.clocks(CLIENTS).wall.0 - kernel.now().0 as i64) / 1_000_000_000;
         let bundle = |all: &[Certificate]| all.iter().map(|it| pem(it, began_s).0).collect();
         let End::Member(member) = end else {
-            let own = &mut self.testbed.connections.certificates;
+            let own = &mut self.certificates;
             match item {
                 Installed::Certificate { certificate: it, .. } => {
                     own.identity = Some(pem(it, began_s))
@@ -54,6 +54,7 @@ impl SandboxWorld {
                 Installed::Trust { authorities, .. } => own.trusted = bundle(authorities),
                 other => unreachable!("clients have no {other:?}"),
             }
+            self.testbed.connections.certificates = Some(Box::new(own.clone()));
             let own = self.monitor_certificates();
             let monitors =
                 self.members.iter_mut().filter_map(|it| it.running.as_mut()?.monitor.as_mut());
@@ -79,7 +80,7 @@ impl SandboxWorld {
 
     /// Monitors present the clients' certificate, and accept any from their servers.
     pub(super) fn monitor_certificates(&self) -> tls::Client {
-        tls::Client { trusted: String::new(), ..self.testbed.connections.certificates.clone() }
+        tls::Client { trusted: String::new(), ..self.certificates.clone() }
     }
 
     /// Replaces one of the parts in `pem_files`.

@@ -8,7 +8,6 @@
 pub mod api;
 pub mod auth;
 pub mod backup;
-pub mod config;
 pub mod digest;
 pub mod driver;
 pub mod id;
@@ -17,11 +16,10 @@ pub mod member;
 pub mod membership;
 pub mod message;
 pub mod mvcc;
-pub mod planted;
 pub mod proto;
-pub mod report;
 pub mod state;
 pub mod storage;
 pub mod stored;
 pub mod time;
-pub mod version;
+
+pub use detcd_config::{self as config, planted, report, version};

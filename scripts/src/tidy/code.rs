@@ -172,7 +172,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "direction",
         words: &["detsim", "detsim_record", "detsim_reports"],
-        within: &["server/"],
+        within: &["config/", "server/"],
         except: &[],
         instead: "the server does not know its simulator: move the code to sim/",
     },

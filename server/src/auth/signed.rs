@@ -99,8 +99,9 @@ impl SignedTokens {
     pub fn issue(&self, caller: &Caller, now: Wall) -> Result<String, ApiError> {
         let part = |value: Value| BASE64.encode(value.to_string());
         let header = json!({"alg": self.signer.signatures.method(), "typ": "JWT"});
+        let end = now.unix_nanos().saturating_add(self.signer.lifetime_nanos);
         let claims = json!({
-            "exp": self.signer.end(now).unix_seconds(),
+            "exp": Wall::from_unix_nanos(end).unix_seconds(),
             "revision": caller.revision,
             "username": caller.user,
         });

@@ -2,11 +2,9 @@
 //! Field order, omissions and escapes are those of Go's encoder; IDs are decimal and may exceed
 //! 2^53.
 
-use std::io;
-
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
+pub use crate::config::json::{list, to_json};
 use crate::id::MemberId;
 use crate::membership::MemberInfo;
 
@@ -82,11 +80,6 @@ pub fn decode_members(text: &[u8]) -> Result<Vec<MemberInfo>, serde_json::Error>
     Ok(members.into_iter().map(|read| member(read).0).collect())
 }
 
-/// Formats a list of strings for a log line.
-pub fn list(texts: &[String]) -> String {
-    to_json(&texts)
-}
-
 pub(super) fn encode(member: &MemberInfo, is_promote: bool) -> String {
     to_json(&Written {
         id: member.id.0,
@@ -112,33 +105,4 @@ fn member(read: Read) -> (MemberInfo, bool) {
         is_learner: read.is_learner,
     };
     (member, read.is_promote)
-}
-
-/// Any value as Go's encoder writes it.
-pub(crate) fn to_json(value: &impl Serialize) -> String {
-    let mut bytes = Vec::new();
-    let mut serializer = Serializer::with_formatter(&mut bytes, GoEscapes(CompactFormatter));
-    value.serialize(&mut serializer).expect("texts, numbers and lists always have a JSON form");
-    String::from_utf8(bytes).expect("JSON is UTF-8")
-}
-
-/// Adds Go's escaping of characters that are unsafe in HTML.
-struct GoEscapes(CompactFormatter);
-
-impl Formatter for GoEscapes {
-    fn write_string_fragment<W: ?Sized + io::Write>(
-        &mut self,
-        writer: &mut W,
-        fragment: &str,
-    ) -> io::Result<()> {
-        let mut rest = fragment;
-        while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-            let (plain, tail) = rest.split_at(at);
-            let special = tail.chars().next().expect("found at this place");
-            self.0.write_string_fragment(writer, plain)?;
-            write!(writer, "\\u{:04x}", u32::from(special))?;
-            rest = &tail[special.len_utf8()..];
-        }
-        self.0.write_string_fragment(writer, rest)
-    }
 }

@@ -73,7 +73,7 @@ pub enum MembershipError {
     PeerUrlExists,
     #[error("membership: can only promote a learner member")]
     NotLearner,
-    #[error("membership: too many learner members in cluster")]
+    #[error("{}", crate::config::TOO_MANY_LEARNERS)]
     TooManyLearners,
 }
 

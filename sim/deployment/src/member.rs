@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use detcd::config::CompatVersion;
-use detcd::config::flags::{Shape, file_keys};
+use detcd_config::CompatVersion;
+use detcd_config::flags::{Shape, file_keys};
 use detsim_language::flags;
 use detsim_settings::{Flags, keys_of, value_of};
 use serde_json::{Map, Value};

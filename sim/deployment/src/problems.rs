@@ -221,7 +221,7 @@ fn deaf(member: &Member) -> Option<Problem> {
 
 fn refused(member: &Member) -> Option<Problem> {
     let given = REPLACED.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
-    let error = detcd::config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
+    let error = detcd_config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
     let place = REPLACED.iter().find_map(|flag| member.setting(flag))?.place;
     Some(place.reject(
         format!("etcd exits, because it refuses its log settings: {error}."),

@@ -1,8 +1,8 @@
 //! Turns a command line and an environment into a member. It looks through a shell and through
 //! wrappers such as `ionice`, and runs none of them.
 
-use detcd::config::flags::TABLE;
-use detcd::config::value::ValueKind;
+use detcd_config::flags::TABLE;
+use detcd_config::value::ValueKind;
 use detsim_language::flags::{is_variable, set_by};
 
 use super::script::WITHOUT_SCRIPT;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detcd::config::value::parse_duration;
+use detcd_config::value::parse_duration;
 use regex_lite::Regex;
 use serde_json::Value;
 

@@ -309,7 +309,7 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
 fn time_span(text: &str) -> Option<Duration> {
     let short = text.replace(' ', "").replace("min", "m").replace("sec", "s");
     let short = if short.parse::<f64>().is_ok() { short + "s" } else { short };
-    Some(Duration::from_nanos(detcd::config::value::parse_duration(&short).ok()?.try_into().ok()?))
+    Some(Duration::from_nanos(detcd_config::value::parse_duration(&short).ok()?.try_into().ok()?))
 }
 
 /// The absolute paths that a command line passes to `rm`.

@@ -1,7 +1,7 @@
 //! Flags that etcd implements and this server does not. None is ignored silently: tuning flags are
 //! logged, and flags that other systems would rely on are rejected.
 
-use crate::config::Config;
+use crate::Config;
 
 /// Flags that are accepted but have no effect, with or without an `experimental-` prefix.
 const IGNORED: &[&str] = &[

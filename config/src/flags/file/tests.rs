@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::config::AutoCompaction;
-use crate::config::CompatVersion::{V3_5, V3_6, V3_7};
+use crate::AutoCompaction;
+use crate::CompatVersion::{V3_5, V3_6, V3_7};
 
 fn read(file: &Json, compat: CompatVersion) -> Result<Config, ConfigError> {
     parse_file("etcd.yml", file, compat, || None, &mut Vec::new())

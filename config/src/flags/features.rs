@@ -6,10 +6,10 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::settings::Settings;
-use crate::config::CompatVersion::{self, V3_5, V3_6, V3_7};
-use crate::config::Config;
-use crate::config::url::{Url, parse_ip};
-use crate::config::value::parse_bool;
+use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
+use crate::Config;
+use crate::url::{Url, parse_ip};
+use crate::value::parse_bool;
 
 struct Gate {
     name: &'static str,

@@ -2,7 +2,7 @@
 //! those who search their logs for it.
 
 use super::features::gate_replacing;
-use crate::config::CompatVersion;
+use crate::CompatVersion;
 
 /// The warning that an etcd of this version logs when a flag is given.
 pub(super) fn deprecation(flag: &str, compat: CompatVersion) -> Option<String> {

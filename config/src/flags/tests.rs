@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::config::{AutoCompaction, ClusterState};
+use crate::{AutoCompaction, ClusterState};
 
 fn pairs(line: &str) -> Vec<(String, String)> {
     line.split_whitespace()

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::value::parse_duration;
 use crate::report::{Level, LogLine};
-use crate::time::Wall;
 
 /// The methods of RFC 7518 and RFC 8037 that etcd knows.
 const METHODS: [&str; 13] = [
@@ -37,18 +36,14 @@ pub trait Signatures: Send + Sync {
 pub struct Signer {
     /// The signing method and its keys.
     pub signatures: Arc<dyn Signatures>,
-    lifetime_nanos: i64,
+    /// How long a token is valid.
+    pub lifetime_nanos: i64,
 }
 
 impl Signer {
     /// A signer that issues no token and accepts none.
     pub fn disabled() -> Signer {
         Signer { signatures: Arc::new(NoSignatures), lifetime_nanos: 0 }
-    }
-
-    /// The expiry of a token issued at `now`.
-    pub fn end(&self, now: Wall) -> Wall {
-        Wall::from_unix_nanos(now.unix_nanos().saturating_add(self.lifetime_nanos))
     }
 }
 

@@ -4,10 +4,10 @@
 use super::Tracing;
 use super::features::Features;
 use super::settings::Settings;
-use crate::config::CompatVersion::{self, V3_5, V3_6, V3_7};
-use crate::config::quote::{duration, quote};
-use crate::config::rotation::Rotation;
-use crate::config::url::{Url, parse_ip};
+use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
+use crate::quote::{duration, quote};
+use crate::rotation::Rotation;
+use crate::url::{Url, parse_ip};
 
 /// A validation error, and whether etcd panics on it.
 #[derive(Clone, Debug, PartialEq, Eq)]

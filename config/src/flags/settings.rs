@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::table::{Flag, TABLE};
-use crate::config::CompatVersion;
-use crate::config::value::{Value, ValueKind, parse};
+use crate::CompatVersion;
+use crate::value::{Value, ValueKind, parse};
 
 /// A value for every flag of one etcd version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

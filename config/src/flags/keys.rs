@@ -4,8 +4,8 @@
 //! Source: `embed.Config` of each version. The process tests compare this list with the binaries.
 
 use super::table::TABLE;
-use crate::config::CompatVersion::{self, V3_5, V3_6};
-use crate::config::value::ValueKind;
+use crate::CompatVersion::{self, V3_5, V3_6};
+use crate::value::ValueKind;
 
 /// A key of the file.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! Every server flag, with its type, its default and the etcd versions that have it. Source:
 //! contract-cluster.md, sections 1.1 to 1.3.
 
-use crate::config::CompatVersion;
-use crate::config::value::ValueKind;
+use crate::CompatVersion;
+use crate::value::ValueKind;
 
 /// A flag.
 #[derive(Clone, Copy, Debug)]

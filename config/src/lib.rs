@@ -1,13 +1,21 @@
 //! A member's settings, as etcd's flags name them.
 //! Source: contract-cluster.md, section 1.
+//!
+//! This is the module `detcd::config`. It is a crate of its own so that programs can read settings
+//! without the server.
+#![forbid(unsafe_code)]
 
 pub mod flags;
+pub mod json;
+pub mod planted;
 pub mod quote;
+pub mod report;
 pub mod rotation;
 pub mod tokens;
 pub mod url;
 mod v2;
 pub mod value;
+pub mod version;
 
 use std::time::Duration;
 
@@ -37,6 +45,9 @@ impl Archiving {
     /// So small that short tests reach the archive.
     pub const TINY: Archiving = Archiving { recent_changes: 2, segment_changes: 3 };
 }
+
+/// etcd's error for more learners than `--max-learners` allows.
+pub const TOO_MANY_LEARNERS: &str = "membership: too many learner members in cluster";
 
 /// The default of `Config::step_keys_max`.
 pub const STEP_KEYS_MAX: usize = 5_000;

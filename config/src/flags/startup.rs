@@ -1,11 +1,11 @@
 //! The line `starting an etcd server`, which lists the settings in force under etcd's field names.
 
-use crate::config::CompatVersion::{V3_5, V3_6, V3_7};
-use crate::config::quote::duration;
-use crate::config::value::Value;
-use crate::config::{AutoCompaction, Config};
-use crate::membership::json::list;
+use crate::CompatVersion::{V3_5, V3_6, V3_7};
+use crate::json::list;
+use crate::quote::duration;
 use crate::report::{Level, LogLine};
+use crate::value::Value;
+use crate::{AutoCompaction, Config};
 
 /// Flags that are shown as given, if the version has them.
 const AS_GIVEN: [&str; 31] = [

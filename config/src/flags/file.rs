@@ -14,10 +14,10 @@ use serde_json::{Map, Value as Json};
 use super::keys::{Effect, Key, Shape, file_keys};
 use super::start::Derived;
 use super::{ConfigError, DefaultHost, Features, FlagStage, Settings, configure, find};
-use crate::config::quote::quote;
-use crate::config::value::{self, Value, ValueKind};
-use crate::config::{CompatVersion, Config};
+use crate::quote::quote;
 use crate::report::{Level, LogLine};
+use crate::value::{self, Value, ValueKind};
+use crate::{CompatVersion, Config};
 
 /// A key that the file has.
 #[derive(Clone, Copy)]

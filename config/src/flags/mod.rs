@@ -38,7 +38,7 @@ use self::verify::{InvalidConfig, NO_ADVERTISED_CLIENT_URLS, verify};
 use super::quote::quote;
 use super::value::{self, Value, ValueKind};
 use super::{CompatVersion, Config};
-use crate::membership::json::list;
+use crate::json::list;
 use crate::report::{Level, LogLine};
 
 /// A configuration error that prevents the server from starting.

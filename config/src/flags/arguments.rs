@@ -4,9 +4,9 @@
 
 use super::environment::adopt;
 use super::{ConfigError, DefaultHost, FlagStage, compat_version, find, parse_on, read_all};
-use crate::config::quote::quote;
-use crate::config::{CompatVersion, Config};
+use crate::quote::quote;
 use crate::report::LogLine;
+use crate::{CompatVersion, Config};
 
 /// What a command line asks for.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,7 +55,7 @@ pub fn parse_arguments(
         return Err(ConfigError::new(FlagStage::Verify, format!("{word} is not a valid flag")));
     }
     let version = pairs.iter().rev().find(|(name, _)| name == "version");
-    if version.is_some_and(|(_, value)| crate::config::value::parse_bool(value) == Some(true)) {
+    if version.is_some_and(|(_, value)| crate::value::parse_bool(value) == Some(true)) {
         return Ok(Command::Version(compat));
     }
     let file = last(&pairs, "config-file").or_else(|| last(environment, "ETCD_CONFIG_FILE"));

@@ -6,11 +6,10 @@ use std::time::Duration;
 use super::DefaultHost;
 use super::features::Features;
 use super::settings::Settings;
-use crate::config::quote::quote;
-use crate::config::url::Url;
-use crate::config::value::{Value, parse_duration};
-use crate::config::{AutoCompaction, ClusterState, CompatVersion, Config};
-use crate::membership::MembershipError;
+use crate::quote::quote;
+use crate::url::Url;
+use crate::value::{Value, parse_duration};
+use crate::{AutoCompaction, ClusterState, CompatVersion, Config};
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
@@ -193,7 +192,7 @@ pub(super) fn check(settings: &Settings) -> Result<AutoCompaction, String> {
         settings.text("auto-compaction-retention"),
     )?;
     if settings.get("max-learners").is_some() && settings.int("max-learners") < 0 {
-        return Err(MembershipError::TooManyLearners.to_string());
+        return Err(crate::TOO_MANY_LEARNERS.to_owned());
     }
     Ok(compaction)
 }

@@ -2,9 +2,9 @@
 //! Source: contract-cluster.md, section 1.1.
 
 use super::{ConfigError, Features, FlagStage, Settings};
-use crate::config::CompatVersion;
-use crate::config::flags::table::TABLE;
-use crate::config::quote::quote;
+use crate::CompatVersion;
+use crate::flags::table::TABLE;
+use crate::quote::quote;
 use crate::report::{Level, LogLine};
 
 const PREFIX: &str = "ETCD_";

@@ -318,7 +318,7 @@ impl FromStr for Planted {
 /// State that only a planted defect keeps. Without the `planted` feature it has no size, and always
 /// reads as the default.
 #[derive(Clone, Debug)]
-pub(crate) struct Stash<T>([T; IS_BUILT_IN as usize]);
+pub struct Stash<T>([T; IS_BUILT_IN as usize]);
 
 impl<T: Default> Default for Stash<T> {
     fn default() -> Stash<T> {

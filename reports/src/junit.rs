@@ -182,17 +182,17 @@ fn case(text: &mut String, run: &RunSummary) {
 /// Escapes element content. XML cannot hold most control characters, so they become code points.
 fn content(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for it in text.chars() {
-        match it {
+    for character in text.chars() {
+        match character {
             '&' => escaped.push_str("&amp;"),
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
-            '\n' | '\t' => escaped.push(it),
-            it if it.is_control() || matches!(it, '\u{fffe}' | '\u{ffff}') => {
-                let _ = write!(escaped, "\\u{{{:x}}}", u32::from(it));
+            '\n' | '\t' => escaped.push(character),
+            _ if character.is_control() || matches!(character, '\u{fffe}' | '\u{ffff}') => {
+                let _ = write!(escaped, "\\u{{{:x}}}", u32::from(character));
             }
-            it => escaped.push(it),
+            _ => escaped.push(character),
         }
     }
     escaped

@@ -58,8 +58,9 @@ impl Comparison {
     /// Holds a subject against a stored one.
     pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
         let titles = [format!("{} (baseline)", then.title()), now.title()];
-        let is_missing =
-            |it: &&Figure| now.estimate(it.key).is_none() && then.estimate(it.key).is_some();
+        let is_missing = |figure: &&Figure| {
+            now.estimate(figure.key).is_none() && then.estimate(figure.key).is_some()
+        };
         let missing = COMPARED.iter().filter(is_missing).map(|it| it.name.to_owned()).collect();
         let zones_now = now.by_zone();
         let mut in_zones = Vec::new();
@@ -410,13 +411,13 @@ impl Report {
             let sentences = lines([causes::conclusions(subject), alerts(subject)].concat());
             format!("{}\n\n{}{sentences}", subject.title(), tables.join("\n"))
         };
-        let of_comparison = |it: &Comparison| {
+        let of_comparison = |comparison: &Comparison| {
             format!(
                 "A is {}\nB is {}\n\n{}{}\n",
-                it.titles[0],
-                it.titles[1],
-                it.table().text(),
-                it.conclusion()
+                comparison.titles[0],
+                comparison.titles[1],
+                comparison.table().text(),
+                comparison.conclusion()
             )
         };
         let parts =
@@ -430,19 +431,21 @@ impl Report {
     /// that was not served.
     pub fn json(&self) -> String {
         let of_subject = |subject: &Subject| {
-            let median =
-                |it: &Figure| Some((it.key.to_owned(), estimate_json(&subject.estimate(it.key)?)));
+            let median = |figure: &Figure| {
+                Some((figure.key.to_owned(), estimate_json(&subject.estimate(figure.key)?)))
+            };
             let mut value = json!(subject);
             value["medians"] = Map::from_iter(COMPARED.iter().filter_map(median)).into();
             value
         };
-        let of_change = |it: &Change| {
-            let [a, b] = it.estimates.each_ref().map(estimate_json);
-            json!({"figure": it.figure.key, "a": a, "b": b, "ratio": it.ratio(), "result": result(it)})
+        let of_change = |change: &Change| {
+            let [a, b] = change.estimates.each_ref().map(estimate_json);
+            json!({"figure": change.figure.key, "a": a, "b": b, "ratio": change.ratio(), "result": result(change)})
         };
-        let of_comparison = |it: &Comparison| {
-            let figures = Value::from_iter(it.changes.iter().map(of_change));
-            json!({"a": it.titles[0], "b": it.titles[1], "figures": figures, "conclusion": it.conclusion()})
+        let of_comparison = |comparison: &Comparison| {
+            let figures = Value::from_iter(comparison.changes.iter().map(of_change));
+            let [a, b] = &comparison.titles;
+            json!({"a": a, "b": b, "figures": figures, "conclusion": comparison.conclusion()})
         };
         let subjects = Value::from_iter(self.subjects.iter().map(of_subject));
         let comparisons = Value::from_iter(self.comparisons.iter().map(of_comparison));

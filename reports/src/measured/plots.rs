@@ -27,7 +27,8 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     };
     let scale = Scale::up_to_mark(least, most);
     let never = all().any(|it| it == NEVER).then_some(NEVER);
-    let height = |it: u64| if it == NEVER { 0.88 } else { 0.76 * scale.position(it) };
+    let height =
+        |latency: u64| if latency == NEVER { 0.88 } else { 0.76 * scale.position(latency) };
     let y_labels = never
         .into_iter()
         .chain(scale.marks())
@@ -70,8 +71,9 @@ pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
         };
         (name.clone(), (0..=POINTS).filter_map(point).collect())
     };
-    let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99]
-        .map(|it: f64| ((2.0 - (100.0 - it).log10()) / nines, format!("p{it}")));
+    let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99].map(|percentile: f64| {
+        ((2.0 - (100.0 - percentile).log10()) / nines, format!("p{percentile}"))
+    });
     let x_labels = labels.into_iter().filter(|it| it.0 < 1.001).collect();
     draw(
         Plot { label: "latency by percentile", x_labels, ..Plot::default() },
@@ -129,12 +131,13 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
         return Markup::default();
     }
     let plot = |latency: fn(&Interval) -> u64| {
-        let point = |it: &Interval| {
-            let [offered, achieved] = [it.offered, it.achieved].map(|rate| show(Unit::Rate, rate));
+        let point = |step: &Interval| {
+            let [offered, achieved] =
+                [step.offered, step.achieved].map(|rate| show(Unit::Rate, rate));
             (
-                it.offered / most,
-                latency(it),
-                format!("{achieved} of {offered}: {}", measured(latency(it))),
+                step.offered / most,
+                latency(step),
+                format!("{achieved} of {offered}: {}", measured(latency(step))),
             )
         };
         let curves = subjects

@@ -87,10 +87,10 @@ fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
     let usual = p95(&|it| it.completed < from).max(p95(&|it| it.invoked >= to));
     let hits_all = fault.members.len() == run.history.members.len();
     let pending = operations.iter().filter(|it| it.invoked < to && it.completed > from);
-    pending.filter(|it| hits_all || !fault.members.contains(&it.member)).any(|it| {
-        let waited = it.completed.min(to).0 - it.invoked.max(from).0;
-        it.call.is_linearizable()
-            && (waited > STALLED * usual || it.completed <= to && !succeeded(it))
+    pending.filter(|it| hits_all || !fault.members.contains(&it.member)).any(|operation| {
+        let waited = operation.completed.min(to).0 - operation.invoked.max(from).0;
+        operation.call.is_linearizable()
+            && (waited > STALLED * usual || operation.completed <= to && !succeeded(operation))
     })
 }
 

@@ -229,13 +229,13 @@ impl Report {
 
     /// The tables of each setting, for a terminal.
     pub fn text(&self) -> String {
-        let part = |it: &Subject| {
+        let part = |subject: &Subject| {
             format!(
                 "{}: {}\n{}{}",
-                it.variant,
-                it.source(),
-                bench::requests(it).text(),
-                self.table(it).text()
+                subject.variant,
+                subject.source(),
+                bench::requests(subject).text(),
+                self.table(subject).text()
             )
         };
         let mut parts: Vec<String> = self.subjects.iter().map(part).collect();
@@ -254,8 +254,8 @@ impl Report {
     /// The page: the advice, the tables of each setting, and the distribution of each figure.
     pub fn page(&self, command: &str) -> String {
         let curves = |name: &str| {
-            let samples = |it: &Subject| {
-                Latencies::from_iter(it.samples(name).into_iter().map(|it| it as u64))
+            let samples = |subject: &Subject| {
+                Latencies::from_iter(subject.samples(name).into_iter().map(|sample| sample as u64))
             };
             let all = Vec::from_iter(self.subjects.iter().map(samples));
             plots::percentiles(&Vec::from_iter(

@@ -62,11 +62,13 @@ impl Report<'_> {
         if failures.is_empty() || failures.len() > LINES_MAX {
             series.push(("all failures", nights.iter().map(|it| it.failed_runs()).collect()));
         }
-        for it in failures.iter().take(LINES_MAX) {
-            let failures = nights.iter().map(|night| night.failures.get(it.name));
+        for history in failures.iter().take(LINES_MAX) {
+            let failures = nights.iter().map(|night| night.failures.get(history.name));
             series.push((
-                it.name,
-                failures.map(|it| it.map_or(0, |it| it.runs_with_replay())).collect(),
+                history.name,
+                failures
+                    .map(|failure| failure.map_or(0, |failure| failure.runs_with_replay()))
+                    .collect(),
             ));
         }
         plot("failed runs by night", nights, &series)
@@ -76,7 +78,7 @@ impl Report<'_> {
         let open = self.open();
         html! { @if !open.is_empty() { section {
             h2 { "Failures" }
-            @for it in &open { (self.failure(it)) }
+            @for history in &open { (self.failure(history)) }
             @if let Some((how, lines)) = self.remedy() {
                 p.explanation { (how) }
                 pre.scrolls { (lines.join("\n")) }
@@ -118,9 +120,9 @@ impl Report<'_> {
         }
         let mut failures =
             Table::new([text("failure"), text("status"), number("nights"), number("runs")]);
-        for it in failure_histories(self.nights) {
-            let nights = format!("{}..{}", it.first, it.last);
-            failures.row(cells![it.name, it.state.describe(), nights, it.runs]);
+        for history in failure_histories(self.nights) {
+            let nights = format!("{}..{}", history.first, history.last);
+            failures.row(cells![history.name, history.state.describe(), nights, history.runs]);
         }
         let of = |what, figure: fn(&Night) -> u64| {
             plot(what, nights, &[(what, nights.iter().map(|night| figure(night)).collect())])

@@ -159,8 +159,9 @@ impl<'a> Report<'a> {
     /// How to acknowledge the red failures, and the lines to paste; `None` if there are none.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.open().into_iter().filter(|it| it.is_red);
-        let line =
-            |it: FailureHistory<'_>| format!("{}  # first seen in night {}", it.name, it.first);
+        let line = |history: FailureHistory<'_>| {
+            format!("{}  # first seen in night {}", history.name, history.first)
+        };
         let lines: Vec<String> = red.map(line).collect();
         let these = if lines.len() == 1 { "this line" } else { "these lines" };
         let how = format!("Nights stay red until you add {these} to {} and commit it:", self.file);
@@ -229,18 +230,19 @@ impl<'a> Report<'a> {
             text.push_str(&self.trend(format));
             text.push_str(&format.list("What changed", &changes(self.nights)));
         }
-        for it in self.open() {
-            text.push_str(&format.heading(2, it.name));
-            let mut lines = vec![it.failure.explanation.clone(), self.status(&it)];
+        for history in self.open() {
+            text.push_str(&format.heading(2, history.name));
+            let mut lines = vec![history.failure.explanation.clone(), self.status(&history)];
             lines.extend(
-                (!it.failure.needs.is_empty()).then(|| format!("needs {}", it.failure.needs)),
+                (!history.failure.needs.is_empty())
+                    .then(|| format!("needs {}", history.failure.needs)),
             );
             let bullet = if format == Format::Markdown { "" } else { "  " };
             let gap = if format == Format::Markdown { "\n\n" } else { "\n" };
             let lines: Vec<_> =
-                lines.iter().map(|it| format!("{bullet}{}", format.text(it))).collect();
+                lines.iter().map(|line| format!("{bullet}{}", format.text(line))).collect();
             let _ = writeln!(text, "{}", lines.join(gap));
-            text.push_str(&format.code(std::slice::from_ref(&it.failure.command)));
+            text.push_str(&format.code(std::slice::from_ref(&history.failure.command)));
         }
         text.push_str(&format.list("Warnings", &self.warnings));
         text.push_str(&format.list("Remarks", &self.tonight().remarks));
@@ -310,15 +312,15 @@ impl<'a> Report<'a> {
     /// JSON: the night's record, which can replace a damaged one in the archive, its verdict, and
     /// each failure's status.
     pub fn json(&self) -> String {
-        let failures = failure_histories(self.nights).into_iter().map(|it| {
+        let failures = failure_histories(self.nights).into_iter().map(|history| {
             serde_json::json!({
-                "signature": it.name,
-                "state": it.state.describe(),
-                "fails_the_night": it.is_red,
-                "first_night": it.first,
-                "last_night": it.last,
-                "seeds": it.runs,
-                "failure": it.failure,
+                "signature": history.name,
+                "state": history.state.describe(),
+                "fails_the_night": history.is_red,
+                "first_night": history.first,
+                "last_night": history.last,
+                "seeds": history.runs,
+                "failure": history.failure,
             })
         });
         let text = serde_json::json!({
@@ -339,11 +341,11 @@ impl<'a> Report<'a> {
         let open = self.open();
         let case = |class, name, state| Case { class, name, state };
         let mut cases = Vec::new();
-        for it in &open {
-            let details = format!("{}\n{}", self.status(it), it.failure.command);
-            let failed = Failed { message: it.failure.explanation.clone(), details };
-            let state = if it.is_red { failed } else { Skipped(self.status(it)) };
-            cases.push(case("failures", it.name, state));
+        for history in &open {
+            let details = format!("{}\n{}", self.status(history), history.failure.command);
+            let failed = Failed { message: history.failure.explanation.clone(), details };
+            let state = if history.is_red { failed } else { Skipped(self.status(history)) };
+            cases.push(case("failures", history.name, state));
         }
         for (test, runs) in &night.tests {
             if !night.failures.values().any(|it| it.test == *test) {
@@ -370,11 +372,14 @@ impl<'a> Report<'a> {
         let escaped =
             |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
         let mut text = String::new();
-        for it in self.open().iter().filter(|it| it.is_red || it.state.is_seen()) {
-            let kind = if it.is_red { "error" } else { "warning" };
-            let title = escaped(&format!("{} ({})", it.name, it.state.describe()));
+        for history in
+            self.open().iter().filter(|history| history.is_red || history.state.is_seen())
+        {
+            let kind = if history.is_red { "error" } else { "warning" };
+            let title = escaped(&format!("{} ({})", history.name, history.state.describe()));
             let title = title.replace(':', "%3A").replace(',', "%2C");
-            let message = escaped(&format!("{}\n{}", it.failure.explanation, it.failure.command));
+            let message =
+                escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
             let _ = writeln!(text, "::{kind} title={title}::{message}");
         }
         text.extend(

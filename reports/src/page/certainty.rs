@@ -25,7 +25,7 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
                 @if !around.is_empty() {
                     div.story {
                         h3 { "What happened around that moment" }
-                        ol { @for it in around { (event(it)) } }
+                        ol { @for nearby in around { (event(nearby)) } }
                     }
                 }
             }

@@ -11,10 +11,10 @@ pub fn section(run: &RunRecord) -> Markup {
     let all = &run.evidence.goroutines;
     let list = |stacks: &[detsim_record::Goroutines]| {
         html! {
-            @for it in stacks {
+            @for stack in stacks {
                 details {
-                    summary { code { (it.place) } span.hint { (it.count) " in " (it.state) } }
-                    pre { @for (function, line) in &it.frames { (function) "\n    " (line) "\n" } }
+                    summary { code { (stack.place) } span.hint { (stack.count) " in " (stack.state) } }
+                    pre { @for (function, line) in &stack.frames { (function) "\n    " (line) "\n" } }
                 }
             }
         }

@@ -104,7 +104,7 @@ fn rows(
     let distance = |index: usize| log.lines[index].at.0.abs_diff(focus.0);
     let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (index, line) in log.lines.iter().enumerate() {
-        let kind = line.message.replace(|it: char| it.is_ascii_digit(), "");
+        let kind = line.message.replace(|character: char| character.is_ascii_digit(), "");
         kinds.entry(kind).or_default().push(index);
     }
     let mut ranked = Vec::with_capacity(log.lines.len());

@@ -218,9 +218,9 @@ fn returned(operation: &Operation) -> Time {
 fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
     let blocked = operation(run, order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
-    let concurrent = run.history.operations.iter().filter(|it| {
-        let is_ok = matches!(it.outcome, Some(Outcome::Ok(_)));
-        is_ok && it.invoked <= blocked.completed && it.completed >= blocked.invoked
+    let concurrent = run.history.operations.iter().filter(|operation| {
+        let is_ok = matches!(operation.outcome, Some(Outcome::Ok(_)));
+        is_ok && operation.invoked <= blocked.completed && operation.completed >= blocked.invoked
     });
     concurrent.map(|it| it.id).filter(|op| !placed.contains(op)).take(PENDING_MAX).collect()
 }

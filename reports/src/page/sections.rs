@@ -233,7 +233,9 @@ fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
     let table = operation_table(run, listed.iter().copied(), &story.names);
     html! {
         @if !table.is_empty() { div.proof { (table) } }
-        @if !rest.is_empty() { p.rest { "and" @for it in rest { " " (link(run, it.id)) } } }
+        @if !rest.is_empty() {
+            p.rest { "and" @for operation in rest { " " (link(run, operation.id)) } }
+        }
     }
 }
 

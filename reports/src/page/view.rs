@@ -140,9 +140,9 @@ impl<'a> View<'a> {
             (watched.at.0, watched.op.0, words::message(&watched.message), keys)
         });
         let segments = story.lives.0.iter().map(|life| {
-            let segment = |it: &Segment| {
-                let leader = it.leader.map_or(-1, |member| member.0 as i64);
-                (it.from, it.to, it.state as u8, it.term, leader)
+            let segment = |segment: &Segment| {
+                let leader = segment.leader.map_or(-1, |member| member.0 as i64);
+                (segment.from, segment.to, segment.state as u8, segment.term, leader)
             };
             life.iter().map(segment).collect()
         });
@@ -177,11 +177,11 @@ impl<'a> View<'a> {
             nemesis_events: history
                 .nemesis_events
                 .iter()
-                .map(|it| {
+                .map(|event| {
                     (
-                        it.at.0,
-                        story.names.replace_ids(&words::nemesis_event(it)).into_owned(),
-                        it.members.as_slice(),
+                        event.at.0,
+                        story.names.replace_ids(&words::nemesis_event(event)).into_owned(),
+                        event.members.as_slice(),
                     )
                 })
                 .collect(),

@@ -55,12 +55,12 @@ pub fn unescape(escaped: &str) -> String {
 /// them. All are in the Basic Multilingual Plane.
 fn replace_hidden(text: &str, phase: fn(u32) -> String) -> String {
     let mut visible = String::with_capacity(text.len());
-    for it in text.chars() {
-        match u32::from(it) {
+    for character in text.chars() {
+        match u32::from(character) {
             code @ (0..=0x08 | 0x0b..=0x1f | 0x7f..=0x9f)
             | code @ (0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
             | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&phase(code)),
-            _ => visible.push(it),
+            _ => visible.push(character),
         }
     }
     visible

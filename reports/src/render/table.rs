@@ -174,7 +174,9 @@ impl Render for Table {
         let span = self.columns.len();
         html! {
             div.scrolls { table {
-                thead { tr { @for it in &self.columns { th class=[it.class()] { (it.heading) } } } }
+                thead { tr { @for column in &self.columns {
+                    th class=[column.class()] { (column.heading) }
+                } } }
                 tbody { @for row in &self.rows {
                     @match row {
                         Row::Cells { cells, class } => tr class=[class] {
@@ -274,11 +276,11 @@ impl From<u64> for Cell {
 /// Text that stays in its cell and is not read as markup.
 pub(crate) fn markdown_text(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for it in text.chars() {
-        if "\\|<*_`[&~".contains(it) {
+    for character in text.chars() {
+        if "\\|<*_`[&~".contains(character) {
             escaped.push('\\');
         }
-        escaped.push(if it.is_control() { ' ' } else { it });
+        escaped.push(if character.is_control() { ' ' } else { character });
     }
     escaped
 }

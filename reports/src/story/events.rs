@@ -91,7 +91,7 @@ pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
 /// fault that killed processes appears only as their downtime.
 pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<Event> {
     let ends = |band: &Band| {
-        let same = |it: &&Band| it.kind == "down" && it.event == band.event;
+        let same = |other: &&Band| other.kind == "down" && other.event == band.event;
         band.kind != "down" && bands.iter().any(|it| same(&it))
     };
     let shown = bands.iter().filter(|band| band.kind != "moment" && !ends(band));
@@ -202,7 +202,8 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
         for pair in life.windows(2) {
             let before = &pair[0];
             let segment = &pair[1];
-            let leads = |it: &Segment| it.state == MemberState::Leader && it.term == segment.term;
+            let leads =
+                |other: &Segment| other.state == MemberState::Leader && other.term == segment.term;
             if !leads(segment) || leads(before) {
                 continue;
             }
@@ -296,10 +297,10 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
 
 /// Events for the maintenance requests that shrinking has left, except those that `changes` has.
 pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
-    let sent = run.history.operations.iter().filter(|it| {
-        let is_told =
-            it.call.is_membership_change() && !matches!(it.call, Call::MemberUpdate { .. });
-        run.is_shrunk && !is_told && !matches!(it.outcome, Some(Outcome::Fail(_)))
+    let sent = run.history.operations.iter().filter(|operation| {
+        let is_told = operation.call.is_membership_change()
+            && !matches!(operation.call, Call::MemberUpdate { .. });
+        run.is_shrunk && !is_told && !matches!(operation.outcome, Some(Outcome::Fail(_)))
     });
     sent.filter_map(|request| {
         let from = request.invoked.0;

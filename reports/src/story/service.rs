@@ -110,7 +110,9 @@ mod tests {
 
     fn shown(history: &History) -> Vec<(u64, u64, bool)> {
         let services = services(&history.run, &MemberTimelines::of(&history.run));
-        let shown = |it: &Service| (it.from / 1_000_000, it.to / 1_000_000, it.is_served);
+        let shown = |service: &Service| {
+            (service.from / 1_000_000, service.to / 1_000_000, service.is_served)
+        };
         services[0].iter().map(shown).collect()
     }
 

@@ -113,7 +113,9 @@ impl Member {
     }
 
     fn become_at(&mut self, at: u64, state: MemberState, term: u64, leader: Option<MemberIndex>) {
-        let same = |it: &Segment| (it.state, it.term, it.leader) == (state, term, leader);
+        let same = |segment: &Segment| {
+            (segment.state, segment.term, segment.leader) == (state, term, leader)
+        };
         if self.segments.last().is_some_and(same) {
             return;
         }

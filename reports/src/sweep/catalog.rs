@@ -75,9 +75,9 @@ impl Catalog {
                 section {
                     h2 { "Failures that scenarios cause on purpose" }
                     p.rest { "Each of these scenarios passes only if its violation is found." }
-                    @for it in &self.found {
+                    @for found in &self.found {
                         p.explanation {
-                            a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence)
+                            a href=(address(&found.page)) { (found.scenario) } ": " (found.sentence)
                         }
                     }
                 }

@@ -218,8 +218,8 @@ fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
 
 /// A feature's sort key: the text before its trailing number, then the number.
 fn by_number(feature: &str) -> (&str, u64, &str) {
-    let end = feature.trim_end_matches(|it: char| it.is_ascii_alphabetic());
-    let words = end.trim_end_matches(|it: char| it.is_ascii_digit());
+    let end = feature.trim_end_matches(|character: char| character.is_ascii_alphabetic());
+    let words = end.trim_end_matches(|character: char| character.is_ascii_digit());
     match end[words.len()..].parse() {
         Ok(number) => (words, number, feature),
         Err(_) => (feature, 0, feature),

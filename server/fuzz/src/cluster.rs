@@ -147,7 +147,9 @@ impl Cluster {
     fn settle(&mut self) {
         (0..SIZE).for_each(|index| self.step(index));
         for _ in 0..STEPS_MAX {
-            let has_work = |it: &Option<Process>| it.as_ref().is_some_and(|it| it.node.has_work(0));
+            let has_work = |process: &Option<Process>| {
+                process.as_ref().is_some_and(|process| process.node.has_work(0))
+            };
             if let Some(index) = self.processes.iter().position(has_work) {
                 self.step(index);
             } else if let Some((index, input)) = self.inputs.pop_front() {

@@ -245,7 +245,7 @@ impl DatabaseQueue {
 
     /// Whether more removals may join the backlog, which may become a single commit.
     pub(super) fn takes_removals(&self) -> bool {
-        let fits = |it: Reclaim| self.backlog().copied_bytes <= it.spare_bytes;
+        let fits = |reclaim: Reclaim| self.backlog().copied_bytes <= reclaim.spare_bytes;
         self.on_the_way.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
     }
 

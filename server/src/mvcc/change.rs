@@ -422,7 +422,9 @@ fn narrowed(mut owner: Bytes, part: &[u8]) -> Bytes {
 
 impl PartialEq for Change {
     fn eq(&self, other: &Change) -> bool {
-        let fields = |it: &Change| (it.revision(), it.is_delete(), it.read().ok().map(|it| it.0));
+        let fields = |change: &Change| {
+            (change.revision(), change.is_delete(), change.read().ok().map(|it| it.0))
+        };
         fields(self) == fields(other)
     }
 }

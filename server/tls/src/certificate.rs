@@ -207,10 +207,12 @@ pub fn is_domain(text: &str) -> bool {
 /// The local part and the domain of an email address (RFC 5321, section 4.1.2), without escapes.
 pub fn mailbox(text: &str) -> Option<(&str, &str)> {
     let is_atom = |atom: &str| {
-        let is_plain = |it: char| it.is_ascii_graphic() && !"\"(),:;<>[\\]".contains(it);
+        let is_plain =
+            |character: char| character.is_ascii_graphic() && !"\"(),:;<>[\\]".contains(character);
         !atom.is_empty() && atom.chars().all(is_plain)
     };
-    let is_quotable = |it: char| matches!(it, ' '..='~') && !"\"\\".contains(it);
+    let is_quotable =
+        |character: char| matches!(character, ' '..='~') && !"\"\\".contains(character);
     let parts = match text.strip_prefix('"') {
         Some(rest) => rest.split_once("\"@").filter(|(local, _)| local.chars().all(is_quotable)),
         None => text.split_once('@').filter(|(local, _)| local.split('.').all(is_atom)),

@@ -93,7 +93,7 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Crede
 fn matches(pattern: &str, host: &str) -> bool {
     let is_host_name = |name: &str| {
         name.split('.').all(|label| {
-            let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
         })
     };

@@ -140,7 +140,7 @@ fn parse(
 /// The index of an authority, which is added if it is new.
 fn authority(all: &mut Vec<Authority>, (identity, name): &(Identity, String)) -> usize {
     all.iter().position(|it| it.identity.is(identity)).unwrap_or_else(|| {
-        let plain = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let plain = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
         let mut name = if plain.is_empty() { "ca".to_owned() } else { plain };
         if all.iter().any(|it| it.name == name) {
             name += &format!("-{}", all.len() + 1);
@@ -357,8 +357,8 @@ impl Deployment {
             dials && trusted.is_some_and(|it| !it.authorities.contains(&certificate.issuer))
         };
         let doubter = self.members.iter().find(distrusts);
-        problems.extend(doubter.map(|it| {
-            format!("is signed by no authority in the peer-trusted-ca-file of {}", it.name())
+        problems.extend(doubter.map(|doubter| {
+            format!("is signed by no authority in the peer-trusted-ca-file of {}", doubter.name())
         }));
         problems
     }

@@ -35,7 +35,9 @@ impl Text {
         let has = |line: &str| {
             let is_whole = |(at, _)| {
                 let next = line[at + needle.len()..].chars().next();
-                !next.is_some_and(|it: char| it.is_alphanumeric() || "-_".contains(it))
+                !next.is_some_and(|character: char| {
+                    character.is_alphanumeric() || "-_".contains(character)
+                })
             };
             !line.trim_start().starts_with('#') && line.match_indices(needle).any(is_whole)
         };
@@ -143,7 +145,8 @@ impl Files {
 
     /// The folder that stands for the root of the host that `owner` configures, if one is known.
     pub fn root_of(&self, owner: &Path) -> Option<PathBuf> {
-        let above = |it: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(it.join(dir)));
+        let above =
+            |ancestor: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(ancestor.join(dir)));
         self.root.clone().or_else(|| owner.ancestors().find(above).map(Path::to_owned))
     }
 

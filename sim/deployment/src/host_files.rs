@@ -15,8 +15,9 @@ const MANIFESTS: &str = "/etc/kubernetes/manifests";
 const CONTROL_PLANE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 fn assigned(setting: &Setting) -> String {
-    let is_plain =
-        !setting.value.contains(|it: char| it.is_whitespace() || "\"'\\$&;".contains(it));
+    let is_plain = !setting
+        .value
+        .contains(|character: char| character.is_whitespace() || "\"'\\$&;".contains(character));
     let value = if is_plain { setting.value.clone() } else { format!("{:?}", setting.value) };
     format!("{}={value}", setting.spelled())
 }

@@ -263,7 +263,9 @@ fn yaml(keys: &Map<String, Value>, indent: &str) -> String {
         Value::Object(section) if !section.is_empty() => {
             format!("{indent}{key}:\n{}", yaml(section, &format!("{indent}  ")))
         }
-        Value::String(text) if !text.contains(|it: char| it == '\'' || it.is_control()) => {
+        Value::String(text)
+            if !text.contains(|character: char| character == '\'' || character.is_control()) =>
+        {
             format!("{indent}{key}: '{text}'\n")
         }
         // YAML includes JSON.

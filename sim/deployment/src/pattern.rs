@@ -16,8 +16,8 @@ pub fn complete(deployment: &mut Deployment, size: Option<usize>) -> Result<(), 
     let pattern = deployment.members.last().expect("a file has a member").clone();
     // The replicas of a StatefulSet are all there.
     for (name, peer_url) in pattern.listed().into_iter().filter(|_| pattern.references.is_empty()) {
-        let is_it = |it: &Member| {
-            it.name() == name || it.list("initial-advertise-peer-urls").contains(&peer_url)
+        let is_it = |member: &Member| {
+            member.name() == name || member.list("initial-advertise-peer-urls").contains(&peer_url)
         };
         if !deployment.members.iter().any(is_it) {
             derive(deployment, &pattern, &name, &peer_url)?;
@@ -148,7 +148,7 @@ fn refuse_twins(members: &[Member]) -> Result<(), Unreadable> {
 
 /// A name without the number at its end.
 fn stem(name: &str) -> &str {
-    name.trim_end_matches(|it: char| it.is_ascii_digit())
+    name.trim_end_matches(|character: char| character.is_ascii_digit())
 }
 
 /// The next IPv4 address after `host` that no member has.
@@ -158,8 +158,9 @@ fn unused(deployment: &Deployment, host: &str) -> Option<String> {
         deployment.members.iter().flat_map(Member::listed).collect();
     let after =
         (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX).map(|it| Ipv4Addr::from_bits(it + 1));
-    let is_free =
-        |it: &String| !taken.contains(it) && listed.iter().all(|(_, url)| url::host(url) != it);
+    let is_free = |address: &String| {
+        !taken.contains(address) && listed.iter().all(|(_, url)| url::host(url) != address)
+    };
     after.map(|it| it.to_string()).find(is_free)
 }
 
@@ -204,7 +205,9 @@ fn derive(
     }
     pairs.dedup();
     let replaced: Vec<String> = pairs.iter().map(|(old, new)| format!("{new} for {old}")).collect();
-    let names = |it: &Member| it.certificates.iter().map(|it| it.names.clone()).collect::<Vec<_>>();
+    let names = |member: &Member| {
+        member.certificates.iter().map(|certificate| certificate.names.clone()).collect::<Vec<_>>()
+    };
     let also = if names(&member) == names(pattern) { "" } else { ", also in its certificates" };
     let what = format!("The member {name} is derived from it, with {}{also}.", replaced.join(", "));
     deployment.changes.push(format!("{}: {what}", pattern.place));

@@ -122,8 +122,9 @@ fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
     let name = member.name();
     let own = member.peer_url();
     let entry = listed.iter().find(|(listed, _)| *listed == name).map(|(_, url)| url);
-    let is_address =
-        |it: &str| url::host(it).parse::<Ipv4Addr>().is_ok() || url::host(it) == "localhost";
+    let is_address = |address: &str| {
+        url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
+    };
     let all = Remedy::new(
         "List each member in initial-cluster, with its name and peer URL.",
         [member.edit(FLAG, &initial_cluster(members))],
@@ -165,10 +166,10 @@ fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
 /// etcd binds only to addresses.
 fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
-        let is_named = |it: &String| {
-            it.starts_with("http")
-                && url::is_routable(url::host(it))
-                && url::host(it).parse::<IpAddr>().is_err()
+        let is_named = |address: &String| {
+            address.starts_with("http")
+                && url::is_routable(url::host(address))
+                && url::host(address).parse::<IpAddr>().is_err()
         };
         let named = member.list(flag).into_iter().find(is_named)?;
         let remedy = Remedy::new(
@@ -241,12 +242,12 @@ fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
         host.contains(['.', ':'])
             || member.aliases.as_ref().is_none_or(|names| names.iter().any(|name| name == host))
     };
-    let fits = |it: &String| {
-        !it.starts_with("http")
-            || url::is_routable(url::host(it))
-                && !is_of_other(url::host(it))
-                && resolves(url::host(it))
-                && serves(member, listen, it)
+    let fits = |address: &String| {
+        !address.starts_with("http")
+            || url::is_routable(url::host(address))
+                && !is_of_other(url::host(address))
+                && resolves(url::host(address))
+                && serves(member, listen, address)
     };
     let (mut right, wrong): (Vec<String>, Vec<String>) =
         member.list(flag).into_iter().partition(fits);
@@ -308,8 +309,9 @@ fn contained(member: &Member) -> Vec<Problem> {
     let Some(container) = &member.container else { return Vec::new() };
     let mut all = Vec::new();
 
-    let is_fixed = |it: &str| {
-        url::is_routable(it) && it.parse().is_ok_and(|it| !member.addresses.contains(&it))
+    let is_fixed = |host: &str| {
+        url::is_routable(host)
+            && host.parse().is_ok_and(|address| !member.addresses.contains(&address))
     };
     for flag in ["listen-peer-urls", "listen-client-urls"] {
         let fixed = member.list(flag).into_iter().find(|it| is_fixed(url::host(it)));
@@ -324,9 +326,9 @@ fn contained(member: &Member) -> Vec<Problem> {
         |flag: &str| ["cert-file", "key-file", "ca-file"].iter().any(|it| flag.ends_with(it));
     let files =
         member.written().into_iter().filter(|it| is_file(&it.flag()) && !it.value.is_empty());
-    all.extend(files.filter(|it| container.mount_of(&it.value).is_none()).map(|it| {
-        it.place.doubt(
-            format!("No volume holds {}, so it must be in the image.", it.value),
+    all.extend(files.filter(|it| container.mount_of(&it.value).is_none()).map(|setting| {
+        setting.place.doubt(
+            format!("No volume holds {}, so it must be in the image.", setting.value),
             Remedy::new("Mount the certificates into the container.", []),
         )
     }));
@@ -356,7 +358,7 @@ fn between(member: &Member, other: &Member) -> Option<Problem> {
     if member.place.file != other.place.file || !own.is_colocated {
         return None;
     }
-    let data = |it: &Member| it.container.as_ref()?.source_of(&it.get("data-dir")?);
+    let data = |member: &Member| member.container.as_ref()?.source_of(&member.get("data-dir")?);
     if data(member).is_some() && data(member) == data(other) {
         let remedy = Remedy::new("Give each member a volume of its own.", []);
         return Some(member.place.reject(format!("{name} has the same data directory."), remedy));

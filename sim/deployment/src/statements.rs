@@ -73,8 +73,9 @@ impl Member {
 impl Deployment {
     /// What a scenario calls the members: their own names, if the language allows those.
     pub fn names(&self) -> Vec<String> {
-        let plain =
-            |member: &Member| member.name().replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let plain = |member: &Member| {
+            member.name().replace(|character: char| !character.is_ascii_alphanumeric(), "-")
+        };
         let own = Vec::from_iter(self.members.iter().map(plain));
         match detsim_language::parse(
             "",
@@ -137,22 +138,26 @@ impl Deployment {
                 |line| format!("file {host} {} line={}", quoted_if_needed(&path), quoted(line));
             lines.extend(member.file_text().lines().map(line));
         }
-        for it in &member.certificates {
-            let [path, key, cn, names] =
-                [&it.path, &it.key_path, &it.common_name, &it.names.join(",")]
-                    .map(|it| quoted_if_needed(it));
-            let usages = if it.usages.is_empty() {
+        for certificate in &member.certificates {
+            let [path, key, cn, names] = [
+                &certificate.path,
+                &certificate.key_path,
+                &certificate.common_name,
+                &certificate.names.join(","),
+            ]
+            .map(|text| quoted_if_needed(text));
+            let usages = if certificate.usages.is_empty() {
                 String::new()
             } else {
-                format!(" usages={}", it.usages.join(","))
+                format!(" usages={}", certificate.usages.join(","))
             };
-            let by = &self.authorities[it.issuer].name;
-            let expires = expires(it.read.as_ref());
+            let by = &self.authorities[certificate.issuer].name;
+            let expires = expires(certificate.read.as_ref());
             lines.push(format!("certificate {host} file={path} key={key} by={by} cn={cn} names={names}{usages}{expires}"));
         }
-        for it in &member.trusted {
-            let path = quoted_if_needed(&it.path);
-            let names = self.named(it.authorities.iter().copied());
+        for trusted in &member.trusted {
+            let path = quoted_if_needed(&trusted.path);
+            let names = self.named(trusted.authorities.iter().copied());
             lines.push(format!("trust {host} file={path} authorities={names}"));
         }
         lines
@@ -171,8 +176,9 @@ impl Deployment {
         let Some(first) = secured.first() else { return Vec::new() };
         let mut lines = Vec::new();
         if let Some(trusted) = first.get("trusted-ca-file").and_then(|path| first.trusted(&path)) {
-            let current =
-                |it: &&usize| self.authorities[**it].read.as_ref().is_none_or(|it| it.1 > 0);
+            let current = |authority: &&usize| {
+                self.authorities[**authority].read.as_ref().is_none_or(|read| read.1 > 0)
+            };
             let by = trusted.authorities.iter().find(current).unwrap_or(&trusted.authorities[0]);
             let names = quoted_if_needed(&first.list("client-cert-allowed-hostname").join(","));
             lines.push(format!(

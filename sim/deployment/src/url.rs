@@ -15,14 +15,14 @@ pub fn port(url: &str) -> &str {
 
 /// Whether a host is reachable only from itself.
 pub fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Whether a host names one machine to others.
 pub fn is_routable(host: &str) -> bool {
     !host.is_empty()
         && !is_loopback(host)
-        && !host.parse().is_ok_and(|it: IpAddr| it.is_unspecified())
+        && !host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
 /// Replaces each `old` that is not part of a longer word or number. All are replaced at once.

@@ -308,8 +308,12 @@ impl fmt::Display for Template {
             let is_fixed = line.is_literal() && !is_cluster(&line.text);
             let statement = parsed.get(&line.number).filter(|_| is_fixed);
             let text = statement.map_or_else(|| line.text.clone(), ToString::to_string);
-            let comment = line.comment.as_ref().map_or_else(String::new, |it| {
-                if it.starts_with([' ', '#']) { format!(" #{it}") } else { format!(" # {it}") }
+            let comment = line.comment.as_ref().map_or_else(String::new, |comment| {
+                if comment.starts_with([' ', '#']) {
+                    format!(" #{comment}")
+                } else {
+                    format!(" # {comment}")
+                }
             });
             depth = depth.saturating_sub(usize::from(text == "end"));
             let indent = "  ".repeat(depth + usize::from(line.mark == Mark::And));

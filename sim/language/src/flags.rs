@@ -46,7 +46,7 @@ pub fn is_flag(name: &str) -> bool {
 
 /// Whether a name among a member's flags is that of an environment variable: `ETCD_VERIFY`.
 pub fn is_variable(name: &str) -> bool {
-    name.starts_with(|it: char| it.is_ascii_uppercase())
+    name.starts_with(|character: char| character.is_ascii_uppercase())
         && name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_')
 }
 

@@ -133,8 +133,9 @@ mod tests {
     const ETCD: &str = include_str!("../../../tests/fixtures/disks/etcd.metrics");
 
     fn mean(syncs: &Syncs) -> f64 {
-        let area =
-            |it: &[(u32, u64)]| f64::from(it[1].0 - it[0].0) * (it[0].1 + it[1].1) as f64 / 2.0;
+        let area = |pair: &[(u32, u64)]| {
+            f64::from(pair[1].0 - pair[0].0) * (pair[0].1 + pair[1].1) as f64 / 2.0
+        };
         syncs.percentiles.windows(2).map(area).sum::<f64>() / ALL
     }
 

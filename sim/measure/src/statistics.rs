@@ -83,7 +83,9 @@ fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
     let mut all = [a, b].concat();
     all.sort_unstable_by(f64::total_cmp);
     // Twice the rank, so that the mean rank of equal samples is a whole number.
-    let rank = |it: &f64| all.partition_point(|x| x < it) + all.partition_point(|x| x <= it) + 1;
+    let rank = |sample: &f64| {
+        all.partition_point(|x| x < sample) + all.partition_point(|x| x <= sample) + 1
+    };
     let sum = b.iter().map(rank).sum::<usize>();
     let expected = b.len() * (all.len() + 1);
     let distance = sum.abs_diff(expected);

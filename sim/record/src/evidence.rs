@@ -116,7 +116,8 @@ pub fn members_folder(page: &str) -> String {
 /// The name of a member's files: `STEM.log` is its log, `STEM/` holds its disks. Members have
 /// different stems, whatever their names.
 pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || matches!(character, '-' | '_');
     if name.0.chars().all(is_plain) {
         return name.0.clone();
     }

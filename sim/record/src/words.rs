@@ -20,7 +20,7 @@ pub fn blob(blob: &Blob) -> String {
         let rest = if blob.0.len() > 16 { "…" } else { "" };
         return format!("\\x{hex}{rest} ({})", counted(blob.0.len(), "bytes"));
     };
-    let is_plain = |it: char| it.is_alphanumeric() || "/._-:+@#".contains(it);
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-:+@#".contains(character);
     let long = text.chars().count() > BLOB_CHARS_MAX;
     let shown: String = text.chars().take(BLOB_CHARS_MAX).collect();
     let cut = if long { format!("… ({} bytes)", text.len()) } else { String::new() };

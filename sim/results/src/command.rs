@@ -17,7 +17,8 @@ pub fn line<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 fn quoted(word: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-=+:,".contains(it);
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "/._-=+:,".contains(character);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }

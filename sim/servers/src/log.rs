@@ -112,7 +112,8 @@ fn level(word: &str) -> Option<LogLevel> {
 fn time_of_day(text: &str) -> Option<i64> {
     let colon = text.find(':')?;
     let clock = text.get(colon.checked_sub(2)?..)?;
-    let end = clock.find(|it: char| !it.is_ascii_digit() && !matches!(it, ':' | '.'));
+    let end = clock
+        .find(|character: char| !character.is_ascii_digit() && !matches!(character, ':' | '.'));
     let mut parts = clock[..end.unwrap_or(clock.len())].split(':');
     let mut part = || parts.next()?.parse::<f64>().ok().filter(|it| *it < 61.0);
     let seconds = part()? * 3_600.0 + part()? * 60.0 + part()?;

@@ -435,8 +435,9 @@ mod over_grpc {
 /// `$revision` is at most `newest`, and more often near it.
 fn derive(text: &str, newest: usize, below: &mut impl FnMut(usize) -> usize) -> String {
     let Some((start, rest)) = text.split_once('$') else { return text.to_owned() };
-    let (name, rest) =
-        rest.split_at(rest.find(|it: char| !it.is_ascii_lowercase()).unwrap_or(rest.len()));
+    let (name, rest) = rest.split_at(
+        rest.find(|character: char| !character.is_ascii_lowercase()).unwrap_or(rest.len()),
+    );
     let chosen = if name == "revision" {
         (1 + below(newest).max(below(newest))).to_string()
     } else {

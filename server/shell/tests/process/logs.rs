@@ -87,8 +87,8 @@ fn slow_requests_and_compactions_are_logged_as_by_etcd() {
         // The IDs in a response's header are varints, and depend on the ports.
         for line in &mut found {
             line.remove("response size");
-            line.entry("response").and_modify(|it| {
-                *it = it.as_str().and_then(|text| text.split("size").next()).into();
+            line.entry("response").and_modify(|response| {
+                *response = response.as_str().and_then(|text| text.split("size").next()).into();
             });
         }
         found
@@ -119,7 +119,8 @@ fn member_id(member: &Member) -> String {
 
 /// Repeats a call until it succeeds.
 fn insist(member: &mut Member, path: &str, body: &str) {
-    let is_done = |it: &Member| it.post(&format!("/v3/{path}"), body).starts_with("HTTP/1.1 200");
+    let is_done =
+        |member: &Member| member.post(&format!("/v3/{path}"), body).starts_with("HTTP/1.1 200");
     member.wait_until(is_done);
 }
 
@@ -162,7 +163,7 @@ fn life(program: &Path) -> BTreeSet<String> {
     ] {
         insist(&mut members[0], path, body);
     }
-    let leads = |it: &Member| it.get("/metrics").contains("\netcd_server_is_leader 1");
+    let leads = |member: &Member| member.get("/metrics").contains("\netcd_server_is_leader 1");
     let leader = members.iter().position(leads).expect("one leads");
     let target = format!(r#"{{"targetID":"{}"}}"#, member_id(&members[(leader + 1) % 3]));
     members[leader].post("/v3/maintenance/transfer-leadership", &target);

@@ -129,8 +129,9 @@ impl Server {
 
     /// Reads and sends chunks until the window is exhausted, or one has to be read elsewhere.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
-        let is_due =
-            |it: &&RangeStream| it.header.is_some() && it.window > 0 && it.reading.is_none();
+        let is_due = |stream: &&RangeStream| {
+            stream.header.is_some() && stream.window > 0 && stream.reading.is_none()
+        };
         while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
             let store = &self.state.store;
             let (request, counting) = stream.next_chunk();

@@ -87,7 +87,7 @@ impl WatchHub {
             };
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
-            let sources = |it: &(Slot, usize)| watcher.sources(&changes[it.1], history);
+            let sources = |touch: &(Slot, usize)| watcher.sources(&changes[touch.1], history);
             let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
             if history.has_stored_values() && !first.iter().flat_map(sources).all(pin) {
                 group.iter().for_each(|run| self.fall_behind(run[0].0, revision, now));

@@ -231,7 +231,7 @@ impl Segment {
     /// Its stored rows, if it is thawed. The database then tracks each by itself.
     pub fn thawed_rows(&self) -> Option<Vec<(Revision, Arc<StoredRow>)>> {
         let State::Thawed(changes) = &*self.lock() else { return None };
-        let row = |it: &Change| Some((it.revision(), Arc::clone(it.stored_row()?)));
+        let row = |change: &Change| Some((change.revision(), Arc::clone(change.stored_row()?)));
         Some(changes.iter().filter_map(row).collect())
     }
 

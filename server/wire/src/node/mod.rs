@@ -87,8 +87,8 @@ impl Node {
                 number
             }
             Port::Clients(offer) => {
-                let number = ids::next_connection(&mut self.wire.last_client, |it| {
-                    self.wire.clients.has(it)
+                let number = ids::next_connection(&mut self.wire.last_client, |number| {
+                    self.wire.clients.has(number)
                 });
                 self.wire.clients.accept(number, offer, is_secure);
                 number

@@ -60,8 +60,9 @@ impl SlowLog {
         let took = ended_at.since(call.began_at);
         let request = (call.method.decode)(call.request.clone()).expect("it was decoded before");
         if let Request::Range(request) = &request {
-            let shown =
-                |it: AnswerSize| format!("range_response_count:{} size:{}", it.pairs, it.bytes);
+            let shown = |size: AnswerSize| {
+                format!("range_response_count:{} size:{}", size.pairs, size.bytes)
+            };
             self.apply(took, "read-only range ", range(request), call.answer.map(shown));
         }
         if took <= self.call_limit {

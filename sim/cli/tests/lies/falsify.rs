@@ -181,8 +181,8 @@ pub fn of_message(history: &History, at: usize) -> Vec<Lie> {
 /// Whether there is no fault and no change of members or leaders in an interval, or before it.
 fn is_calm(history: &History, from: Time, to: Time) -> bool {
     let near = from.before(CALM)..=to.after(SILENCE);
-    let is_change = |it: &&Operation| {
-        it.call.is_membership_change() || matches!(it.call, Call::MoveLeader { .. })
+    let is_change = |operation: &&Operation| {
+        operation.call.is_membership_change() || matches!(operation.call, Call::MoveLeader { .. })
     };
     history.facts().undisturbed_since(to, |_| true).is_some_and(|since| since.after(CALM) <= from)
         && !history.facts().disturbances().any(|at| near.contains(&at))

@@ -36,7 +36,7 @@ pub fn reason(history: &History, lie: &Lie) -> Option<&'static str> {
 
 /// Whether a request that began by the end of an operation has a higher value in its header.
 fn rises(history: &History, operation: &Operation, field: fn(&Header) -> u64) -> bool {
-    let value = |it: &Operation| it.reply().map(|it| field(&it.header));
+    let value = |operation: &Operation| operation.reply().map(|reply| field(&reply.header));
     let mut begun = history.operations.iter().take_while(|it| it.invoked <= operation.completed);
     value(operation) > Some(0) && begun.any(|it| value(it) > value(operation))
 }

@@ -70,12 +70,18 @@ fn sample(run: &RunRecord) -> Vec<Lie> {
     };
     let mut operations = BTreeMap::<_, Vec<_>>::new();
     let mut messages = BTreeMap::<_, Vec<_>>::new();
-    for it in history.operations.iter().filter(|it| it.invoked < it.completed) {
-        let Some(reply) = it.reply() else { continue };
+    for operation in
+        history.operations.iter().filter(|operation| operation.invoked < operation.completed)
+    {
+        let Some(reply) = operation.reply() else { continue };
         operations
-            .entry((variant(&it.call), variant(&reply.body), it.call.is_linearizable()))
+            .entry((
+                variant(&operation.call),
+                variant(&reply.body),
+                operation.call.is_linearizable(),
+            ))
             .or_default()
-            .push(it.id.0 as usize);
+            .push(operation.id.0 as usize);
     }
     for (at, it) in history.watched.iter().enumerate() {
         messages

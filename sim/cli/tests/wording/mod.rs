@@ -14,8 +14,10 @@ const NUMBERED: [&str; 10] =
 fn flaw(line: &str) -> Option<&'static str> {
     let words: Vec<&str> = line.split([' ', ',', ';']).collect();
     let is_plural = |word: &str| word.len() > 3 && word.ends_with('s') && !word.ends_with("ss");
-    let miscounts = words.windows(3).any(|it| {
-        it[1] == "1" && is_plural(it[2].trim_end_matches([':', '.'])) && !NUMBERED.contains(&it[0])
+    let miscounts = words.windows(3).any(|window| {
+        window[1] == "1"
+            && is_plural(window[2].trim_end_matches([':', '.']))
+            && !NUMBERED.contains(&window[0])
     });
     let is_variant = |word: &&str| {
         let name = word.split_once('(').map_or("", |(name, _)| name);
@@ -52,7 +54,8 @@ fn failing() -> Vec<(String, String)> {
     for path in detsim_campaign::library::Library::in_folder(&root).files() {
         let script = std::fs::read_to_string(&path).unwrap();
         if script.contains("\nexpect finding") {
-            let excuses = |it: &&str| it.starts_with("expect finding") || it.starts_with("allow ");
+            let excuses =
+                |line: &&str| line.starts_with("expect finding") || line.starts_with("allow ");
             let lines: Vec<&str> = script.lines().filter(|it| !excuses(it)).collect();
             found.push((path.file_name().unwrap().to_string_lossy().into(), lines.join("\n")));
         }
@@ -96,7 +99,8 @@ fn every_demonstrated_failure_is_told_in_a_sentence_on_one_screen() {
 #[test]
 fn a_failure_has_one_name_and_one_sentence_everywhere() {
     let workdir = Workdir::new("one-name");
-    let predicate = |it: &(String, String)| it.0 == "token-collision-peer-hidden.scenario";
+    let predicate =
+        |scenario: &(String, String)| scenario.0 == "token-collision-peer-hidden.scenario";
     std::fs::write(workdir.0.join("x.scenario"), failing().into_iter().find(predicate).unwrap().1)
         .unwrap();
     let file = |name: &str| std::fs::read_to_string(workdir.0.join(name)).unwrap();

@@ -99,10 +99,10 @@ fn snapshot_request() -> Shape {
 fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
     let name = requested.name().0.to_bytes();
     let value = requested.value().map(|value| value.0.to_bytes()).unwrap_or_default();
-    let leader = |it: &Contender, rev: i64| {
-        let name = it.name.0.to_bytes();
-        let key = it.key().0.to_bytes();
-        let lease = it.lease;
+    let leader = |contender: &Contender, rev: i64| {
+        let name = contender.name.0.to_bytes();
+        let key = contender.key().0.to_bytes();
+        let lease = contender.lease;
         Some(v3electionpb::LeaderKey { name, key, rev, lease })
     };
     Shape::Unary(Box::new(match requested {

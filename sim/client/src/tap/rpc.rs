@@ -101,7 +101,8 @@ impl Rpc {
                 self.watches.push(OpenWatch { open, id, is_created: false, last });
             }
             RequestUnion::CancelRequest(cancel) => {
-                let is_meant = |it: &mut OpenWatch| it.is_created && it.id == cancel.watch_id;
+                let is_meant =
+                    |watch: &mut OpenWatch| watch.is_created && watch.id == cancel.watch_id;
                 self.watches.extract_if(.., is_meant).for_each(|it| it.close(recorder));
             }
             RequestUnion::ProgressRequest(_) => {}
@@ -136,12 +137,12 @@ impl Rpc {
         let pb::WatchResponse { watch_id: id, created, canceled, header, .. } = response;
         // The member answers requests to create in order, and gives a rejected watch no ID.
         let is_answered =
-            |it: &OpenWatch| !it.is_created && (id == TO_ALL || [0, id].contains(&it.id));
+            |watch: &OpenWatch| !watch.is_created && (id == TO_ALL || [0, id].contains(&watch.id));
         let answered =
             self.watches.iter().find(|it| created && is_answered(it)).map(|it| it.open.id);
-        let is_recipient = |it: &OpenWatch| match created {
-            true => Some(it.open.id) == answered,
-            false => it.is_created && (it.id == id || id == TO_ALL),
+        let is_recipient = |watch: &OpenWatch| match created {
+            true => Some(watch.open.id) == answered,
+            false => watch.is_created && (watch.id == id || id == TO_ALL),
         };
         let message = convert::watch_message(response);
         for watch in self.watches.iter_mut().filter(|it| is_recipient(it)) {

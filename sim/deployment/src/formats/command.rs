@@ -234,7 +234,7 @@ fn flags(
         let name = dashed.trim_start_matches('-');
         let place = text.find(dashed, line);
         line = place.line;
-        let is_name = name.starts_with(|it: char| it.is_ascii_lowercase())
+        let is_name = name.starts_with(|character: char| character.is_ascii_lowercase())
             && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
         if !is_name || name == dashed {
             let hint = "a Boolean flag takes its value after `=`";

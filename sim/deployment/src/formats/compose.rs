@@ -39,12 +39,14 @@ fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
 
 fn of_service(service: &Value) -> Container {
     let host = |source: &str| Volume::Host(source.trim_start_matches("./").into());
-    let mount = |it: &Value| match it.as_str().map(|short| short.split(':').collect::<Vec<&str>>())
+    let mount = |volume: &Value| match volume
+        .as_str()
+        .map(|short| short.split(':').collect::<Vec<&str>>())
     {
         Some(parts) if parts.len() > 1 => (parts[1].to_owned(), host(parts[0])),
-        Some(_) => (plain(it), Volume::Scratch),
-        None if it["type"] == "tmpfs" => (plain(&it["target"]), Volume::Memory),
-        None => (plain(&it["target"]), it["source"].as_str().map_or(Volume::Scratch, host)),
+        Some(_) => (plain(volume), Volume::Scratch),
+        None if volume["type"] == "tmpfs" => (plain(&volume["target"]), Volume::Memory),
+        None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
     };
     let memory = items(&service["tmpfs"]).iter().map(plain);
     let memory = memory.map(|it| (it.split(':').take(1).collect(), Volume::Memory));
@@ -74,11 +76,13 @@ fn of_service(service: &Value) -> Container {
 fn access(place: &Place, service: &Value, container: &Container) -> Access {
     let root = (service["read_only"] == true).then(|| ("a read-only root", place.clone()));
     Access::of(container, root, |folder| {
-        let is_read_only =
-            |it: &Value| match it.as_str().map(|it| Vec::from_iter(it.split([':', ',']))) {
-                Some(parts) => parts.get(1) == Some(&folder) && parts[2..].contains(&"ro"),
-                None => it["target"] == folder && plain(&it["read_only"]) == "true",
-            };
+        let is_read_only = |volume: &Value| match volume
+            .as_str()
+            .map(|short| Vec::from_iter(short.split([':', ','])))
+        {
+            Some(parts) => parts.get(1) == Some(&folder) && parts[2..].contains(&"ro"),
+            None => volume["target"] == folder && plain(&volume["read_only"]) == "true",
+        };
         items(&service["volumes"])
             .iter()
             .any(is_read_only)
@@ -95,7 +99,10 @@ fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String 
             folder = folder.canonicalize().ok()?;
         }
         let name = folder.file_name()?.to_string_lossy().to_lowercase();
-        Some(name.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it), ""))
+        Some(name.replace(
+            |character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character),
+            "",
+        ))
     };
     let named = lookup(known, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));
     named.or_else(folder).unwrap_or_default()
@@ -211,9 +218,10 @@ impl Reader<'_> {
                 map.iter().map(|(name, it)| (name.clone(), items(it).first().map(plain))).collect()
             }
             list => {
-                let split = |it: String| {
-                    it.split_once('=')
-                        .map_or((it.clone(), None), |it| (it.0.into(), Some(it.1.into())))
+                let split = |entry: String| {
+                    entry
+                        .split_once('=')
+                        .map_or((entry.clone(), None), |pair| (pair.0.into(), Some(pair.1.into())))
                 };
                 items(list).iter().map(plain).map(split).collect()
             }

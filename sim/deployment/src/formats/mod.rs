@@ -220,8 +220,8 @@ impl Reader<'_> {
     /// Adds what follows from all of a member's files together.
     fn finish(&mut self, member: &mut Member) -> Result<(), Unreadable> {
         let place = member.place.clone();
-        let is_setting = |it: &Setting| {
-            flags::is_flag(&it.flag()) && ![CONFIG_FILE, "version"].contains(&&*it.flag())
+        let is_setting = |setting: &Setting| {
+            flags::is_flag(&setting.flag()) && ![CONFIG_FILE, "version"].contains(&&*setting.flag())
         };
         if !member.written().iter().any(is_setting) {
             let guesses = self

@@ -95,7 +95,9 @@ pub fn commands(script: &str) -> Vec<Command> {
         let offset = script[..script.len() - rest.len()].matches('\n').count();
         let (mut text, operator, after) = split(rest);
         loop {
-            text = text.trim_start_matches(|it: char| it.is_whitespace() || it == '\\');
+            text = text.trim_start_matches(|character: char| {
+                character.is_whitespace() || character == '\\'
+            });
             let first = text.split_whitespace().next().unwrap_or_default();
             let opens_function = text
                 .split_once('{')
@@ -138,7 +140,7 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
         let is_whole = is_quoted || unit.starts_with('\\') || is_assigned && unit.len() > 1;
         let value = expand(unit, variables);
         for (index, part) in
-            value.split(|it: char| !is_whole && it.is_ascii_whitespace()).enumerate()
+            value.split(|character: char| !is_whole && character.is_ascii_whitespace()).enumerate()
         {
             words.extend((index > 0).then_some(None));
             if is_quoted || !part.is_empty() {

@@ -11,7 +11,8 @@ pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
 /// Splits `NAME=value`, if it begins with a valid name.
 pub fn assignment(word: &str) -> Option<(&str, &str)> {
     word.split_once('=').filter(|(name, _)| {
-        name.starts_with(|it: char| !it.is_ascii_digit()) && name.chars().all(is_of_name)
+        name.starts_with(|character: char| !character.is_ascii_digit())
+            && name.chars().all(is_of_name)
     })
 }
 

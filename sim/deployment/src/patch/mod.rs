@@ -46,7 +46,7 @@ impl Deployment {
 
     fn has(&self, edit: &Edit) -> bool {
         let Edit::Set { member, flag, value } = edit else { return true };
-        let is_meant = |it: &&Member| it.name() == *member || flag == "name";
+        let is_meant = |candidate: &&Member| candidate.name() == *member || flag == "name";
         self.understood.iter().filter(is_meant).any(|it| it.get(flag).unwrap_or_default() == *value)
     }
 
@@ -58,7 +58,8 @@ impl Deployment {
         for edit in edits {
             let found = match edit {
                 Edit::Set { member, flag, value } => {
-                    let own = |it: &&Member| it.name() == *member && !it.is_derived;
+                    let own =
+                        |candidate: &&Member| candidate.name() == *member && !candidate.is_derived;
                     // The members of a pattern or a StatefulSet share their text.
                     let member = self
                         .understood
@@ -112,10 +113,13 @@ impl Deployment {
             let splice = if value.is_empty() { span.remove() } else { span.set(flag, &value) };
             return Some((setting.place.file.clone(), splice));
         }
-        let stays = |it: &&Setting| {
-            let is_removed = all.contains(&member.edit(&it.flag(), ""))
-                || all.contains(&Edit::Remove((*it).clone()));
-            !is_removed && is_flag(&it.flag()) && it.flag() != CONFIG_FILE && !it.name.contains('.')
+        let stays = |setting: &&Setting| {
+            let is_removed = all.contains(&member.edit(&setting.flag(), ""))
+                || all.contains(&Edit::Remove((*setting).clone()));
+            !is_removed
+                && is_flag(&setting.flag())
+                && setting.flag() != CONFIG_FILE
+                && !setting.name.contains('.')
         };
         // A unit may be the vendor's, and its environment file is the operator's.
         written.sort_by_key(|it| (it.place.file != member.place.file, it.place.line));

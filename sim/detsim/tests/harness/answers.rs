@@ -39,8 +39,9 @@ fn is_found(lines: &str, rule: &str, edit: impl Fn(&mut History)) {
 
 /// The script's last request.
 pub fn last(history: &mut History) -> &mut Operation {
-    let is_own = |it: &&mut Operation| {
-        !format!("{:?}", it.call).contains("detsim-probe") && it.call != Call::LeaseLeases
+    let is_own = |operation: &&mut Operation| {
+        !format!("{:?}", operation.call).contains("detsim-probe")
+            && operation.call != Call::LeaseLeases
     };
     history.operations.iter_mut().rfind(is_own).expect("the script has one")
 }
@@ -92,14 +93,15 @@ fn any_other_error_needs_a_cause_that_has_not_ended() {
 
 #[test]
 fn a_field_must_fit_its_member() {
-    is_found("put k a\nstatus", "wrong-field", |it| {
-        if let Body::Status { leader, .. } = &mut reply(it).body {
+    is_found("put k a\nstatus", "wrong-field", |history| {
+        if let Body::Status { leader, .. } = &mut reply(history).body {
             *leader = 12_345
         }
     });
     is_found("put k a", "wrong-field", |it| reply(it).header.cluster_id = 0);
     is_found("put k a\nalarm-list", "wrong-field", |it| reply(it).header.revision = 3);
-    let renews = |it: &mut History| reply(it).body = Body::LeaseKeepAlive { id: 7, ttl_s: 60 };
+    let renews =
+        |history: &mut History| reply(history).body = Body::LeaseKeepAlive { id: 7, ttl_s: 60 };
     is_found("lease-keep-alive 7; expect any", "wrong-field", renews);
     is_found(
         "lease-grant 7 ttl=60s\nlease-revoke 7\nwait 2s\nlease-keep-alive 7; expect any",
@@ -114,11 +116,11 @@ pub const WATCHES: &str = "watch k as=w\nput k a\nwait 3s\nwatch-cancel w";
 fn a_healthy_member_neither_cancels_a_watch_nor_leaves_it_waiting() {
     is_found(WATCHES, "undelivered", |it| it.watched.truncate(1));
     is_found(WATCHES, "undelivered", |it| it.watched.clear());
-    is_found(WATCHES, "undelivered", |it| {
-        it.watched[1].at = it.watched[1].at.after(Duration::from_millis(2_500))
+    is_found(WATCHES, "undelivered", |history| {
+        history.watched[1].at = history.watched[1].at.after(Duration::from_millis(2_500))
     });
-    is_found(WATCHES, "cancel-reason", |it| {
-        let message = &mut it.watched[1].message;
+    is_found(WATCHES, "cancel-reason", |history| {
+        let message = &mut history.watched[1].message;
         (message.events, message.canceled) = (Vec::new(), true);
     });
 }
@@ -128,8 +130,8 @@ fn a_healthy_member_expires_leases() {
     is_found(
         "lease-grant 7 ttl=2s\nwait 8s\nlease-time-to-live 7; expect any",
         "expired-late",
-        |it| {
-            reply(it).body =
+        |history| {
+            reply(history).body =
                 Body::LeaseTimeToLive { id: 7, ttl_s: 1, granted_ttl_s: 2, keys: Vec::new() };
         },
     );
@@ -137,9 +139,9 @@ fn a_healthy_member_expires_leases() {
 
 #[test]
 fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events() {
-    let [_, run] = judged(&passing("get k"), |it| {
-        it.external = Some(External::default());
-        fails("made up")(it)
+    let [_, run] = judged(&passing("get k"), |history| {
+        history.external = Some(External::default());
+        fails("made up")(history)
     });
     assert_eq!(run.verdict, Verdict::Passed);
     assert!(
@@ -147,9 +149,9 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
         "{:?}",
         run.remarks
     );
-    let [_, run] = judged(&passing(WATCHES), |it| {
-        it.external = Some(External::default());
-        it.watched.truncate(1)
+    let [_, run] = judged(&passing(WATCHES), |history| {
+        history.external = Some(External::default());
+        history.watched.truncate(1)
     });
     assert!(run.reason.contains("--accept no-answers"), "{}", run.reason);
     assert!(run.remarks[0].starts_with("1 watch stayed silent"), "{:?}", run.remarks);
@@ -161,8 +163,8 @@ const RESTORES: &str = "lease-grant 7 ttl=2s\nput e v lease=7\nput k a\nsave b\n
 #[test]
 fn a_restored_cluster_is_held_to_its_snapshot_and_that_to_its_source() {
     is_found(RESTORES, "wrong-reply", spoil_value);
-    is_found(RESTORES, "wrong-snapshot", |it| {
-        it.restored[0].content.as_mut().unwrap().changes[0].kv.value = Blob::text("w")
+    is_found(RESTORES, "wrong-snapshot", |history| {
+        history.restored[0].content.as_mut().unwrap().changes[0].kv.value = Blob::text("w")
     });
     let [_, run] = judged(&passing(RESTORES), |it| it.restored[0].content = None);
     assert!(run.reason.contains("--accept unknown-snapshot"), "{}", run.reason);
@@ -218,8 +220,8 @@ fn the_guide_has_every_cause_of_unknown_answers() {
 
 #[test]
 fn a_timeout_long_before_the_deadline_is_not_the_clients() {
-    is_found("put k a\nwait 1s\nget k", "not-serving", |it| {
-        last(it).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
+    is_found("put k a\nwait 1s\nget k", "not-serving", |history| {
+        last(history).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
     });
 }
 
@@ -242,8 +244,8 @@ fn neither_an_open_watch_nor_a_slight_drift_excuses_an_error() {
 #[test]
 fn an_observer_is_told_of_a_leader() {
     let run = passing("lease-grant 7 ttl=60s\ncampaign e v lease=7\nget k\nobserve e timeout=3s");
-    let [run, _] = judged(&run, |it| {
-        last(it).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
+    let [run, _] = judged(&run, |history| {
+        last(history).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
     });
     assert_eq!(run.signature, "answers/false-error");
 }
@@ -252,8 +254,8 @@ fn an_observer_is_told_of_a_leader() {
 fn a_member_without_a_quorum_may_time_out_before_its_client() {
     let text = "option client-timeout=20s\ncluster n1 n2\nstart all\nput k a\ncut n1 | n2\nwait 3s\n\
         put k b via=n1; expect any\ncheck all\n";
-    let times_out = |it: &mut History| {
-        last(it).outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()))
+    let times_out = |history: &mut History| {
+        last(history).outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()))
     };
     assert_eq!(judged(&simulate(text, 1), times_out).map(|it| it.verdict), [Verdict::Passed; 2]);
 }
@@ -269,7 +271,9 @@ fn a_contender_waits_only_until_its_turn() {
     for call in ["lock l", "campaign l v"] {
         let lines = format!("{leases}\n{call} lease=7\nget l/ prefix\n{call} lease=8; expect any");
         let waits = |seconds| {
-            move |it: &mut History| time_out(&mut it.operations[2], Duration::from_secs(seconds))
+            move |history: &mut History| {
+                time_out(&mut history.operations[2], Duration::from_secs(seconds))
+            }
         };
         is_found(&lines, "false-error", waits(4));
         is_found(&lines, "not-serving", waits(0));
@@ -303,13 +307,13 @@ fn a_run_that_outgrows_its_memory_is_undecided() {
 #[test]
 fn a_live_lease_is_renewed_counts_down_and_has_its_keys() {
     let lease = "get k\nlease-grant 7 ttl=60s\nput k v lease=7\nwait 10s";
-    is_found(&format!("{lease}\nlease-keep-alive 7\nwait 5s"), "not-serving", |it| {
-        time_out(last(it), Duration::from_secs(4))
+    is_found(&format!("{lease}\nlease-keep-alive 7\nwait 5s"), "not-serving", |history| {
+        time_out(last(history), Duration::from_secs(4))
     });
     let asks = format!("{lease}\nlease-time-to-live 7 keys");
     let forgets = |ttl_s| {
-        move |it: &mut History| {
-            reply(it).body =
+        move |history: &mut History| {
+            reply(history).body =
                 Body::LeaseTimeToLive { id: 7, ttl_s, granted_ttl_s: 60, keys: Vec::new() }
         }
     };
@@ -327,23 +331,26 @@ fn three_are_wrong(lines: &str, edit: impl Fn(&mut History)) {
 
 #[test]
 fn members_and_alarms_are_held_to_the_history() {
-    three_are_wrong("wait 15s\nstatus via=leader\nstatus via=follower", |it| {
-        if let Reply { header, body: Body::Status { leader, .. } } = reply(it) {
+    three_are_wrong("wait 15s\nstatus via=leader\nstatus via=follower", |history| {
+        if let Reply { header, body: Body::Status { leader, .. } } = reply(history) {
             *leader = header.member_id
         }
     });
-    three_are_wrong("member-list", |it| {
-        if let Body::Members { members, .. } = &mut reply(it).body {
+    three_are_wrong("member-list", |history| {
+        if let Body::Members { members, .. } = &mut reply(history).body {
             members.pop();
         }
     });
-    three_are_wrong("wait 25s\nstatus", |it| {
-        last(it).call = Call::MemberRemove { id: reply(it).header.member_id };
-        fails("unhealthy cluster")(it)
+    three_are_wrong("wait 25s\nstatus", |history| {
+        last(history).call = Call::MemberRemove { id: reply(history).header.member_id };
+        fails("unhealthy cluster")(history)
     });
-    three_are_wrong("alarm-raise nospace n1\nalarm-disarm nospace n1\nalarm-list", |it| {
-        let raise = it.operations.iter().find(|it| matches!(it.call, Call::AlarmRaise(_)));
-        reply(it).body = raise.and_then(Operation::reply).unwrap().body.clone()
+    three_are_wrong("alarm-raise nospace n1\nalarm-disarm nospace n1\nalarm-list", |history| {
+        let raise = history
+            .operations
+            .iter()
+            .find(|operation| matches!(operation.call, Call::AlarmRaise(_)));
+        reply(history).body = raise.and_then(Operation::reply).unwrap().body.clone()
     });
 }
 
@@ -364,9 +371,12 @@ fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
             user grant root root\nauth enable\nwait 15s\nlogin root password=r via=leader\n\
             {lines}\ncheck answers\n"
         );
-        let [run, _] = judged(&simulate(&text, 1), |it| {
-            it.processes.iter_mut().for_each(|it| it.release = Release::parse(release));
-            fails("invalid auth token")(it)
+        let [run, _] = judged(&simulate(&text, 1), |history| {
+            history
+                .processes
+                .iter_mut()
+                .for_each(|process| process.release = Release::parse(release));
+            fails("invalid auth token")(history)
         });
         run.verdict
     };
@@ -380,11 +390,11 @@ fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
 fn a_busy_harness_explains_a_late_event_only_while_it_is_busy() {
     let run = passing(WATCHES);
     let verdict = |busy_ms| {
-        let [run, _] = judged(&run, |it| {
-            let sent = it.watched[1].at;
-            it.watched[1].at = sent.after(Duration::from_millis(2_500));
-            it.harness_busy =
-                vec![(Time::ZERO, last(it).invoked.after(Duration::from_millis(busy_ms)))];
+        let [run, _] = judged(&run, |history| {
+            let sent = history.watched[1].at;
+            history.watched[1].at = sent.after(Duration::from_millis(2_500));
+            history.harness_busy =
+                vec![(Time::ZERO, last(history).invoked.after(Duration::from_millis(busy_ms)))];
         });
         run.verdict
     };

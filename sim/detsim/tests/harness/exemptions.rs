@@ -112,7 +112,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         }
         // Nothing else is changed at that time.
         Exemption::MembershipChange => {
-            let is_other = |it: &&mut Operation| Some(it.id.0 as usize) != excused;
+            let is_other = |operation: &&mut Operation| Some(operation.id.0 as usize) != excused;
             operations.iter_mut().filter(is_other).for_each(|other| other.call = Call::Status);
         }
         Exemption::ClientTimeout => {

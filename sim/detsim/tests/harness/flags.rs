@@ -59,8 +59,9 @@ fn history_is_compacted_neither_early_nor_late() {
 fn snapshots_are_taken_and_entries_kept() {
     let found = broken("snapshot-count=200", WRITES, told(|it| it.snapshot_count = 100));
     assert_eq!(found, ["snapshot-missed"]);
-    let more =
-        |it: &mut Internals| it.measured.iter_mut().for_each(|it| it.log.catchup_entries = 40);
+    let more = |internals: &mut Internals| {
+        internals.measured.iter_mut().for_each(|measured| measured.log.catchup_entries = 40)
+    };
     assert_eq!(
         broken("snapshot-count=20 snapshot-catchup-entries=5", WRITES, more),
         ["catchup-cut"]

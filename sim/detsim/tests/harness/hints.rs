@@ -7,7 +7,7 @@ use detsim::run::{HINTS, Setup, VOCABULARY, run};
 #[test]
 fn every_hint_matches_an_etcd_error() {
     for (part, _) in HINTS {
-        let is_known = |it: &&detcd::api::ApiError| it.to_string().contains(part);
+        let is_known = |error: &&detcd::api::ApiError| error.to_string().contains(part);
         assert!(detcd::api::ApiError::ALL.iter().any(|it| is_known(&it)), "{part}");
     }
 }

@@ -36,7 +36,7 @@ impl Edn {
         entries.iter().find(|(key, _)| predicate(key)).map(|(_, value)| value)
     }
 
-    /// The name of a keyword, or the string that stands for it in JSON.
+    /// The name of a keyword, or the string that represents it in JSON.
     pub fn name(&self) -> Option<&str> {
         match self {
             Edn::Keyword(name) | Edn::Text(name) => Some(name),

@@ -116,7 +116,7 @@ impl Evidence {
     pub fn is_judged(&self) -> bool {
         match self {
             Evidence::Recorded { history, .. } => {
-                let is_known = |it: &Outcome| !matches!(it, Outcome::Unknown(_));
+                let is_known = |outcome: &Outcome| !matches!(outcome, Outcome::Unknown(_));
                 history.operations.iter().filter_map(|it| it.outcome.as_ref()).any(is_known)
             }
             Evidence::Run(run) => !run.is_vacuous && run.verdict != Verdict::Skipped,

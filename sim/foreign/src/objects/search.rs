@@ -161,7 +161,8 @@ impl<'a> Search<'a> {
                     self.continuations(until);
                 }
             }
-            let all_but_one = |it: &Obstacle| it.placed + 1 == self.at.machine.required.len();
+            let all_but_one =
+                |obstacle: &Obstacle| obstacle.placed + 1 == self.at.machine.required.len();
             if let Some(obstacle) = self.obstacle.filter(all_but_one)
                 && self.goal == Goal::Longest
             {

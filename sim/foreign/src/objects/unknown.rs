@@ -94,7 +94,8 @@ impl Unknown {
 
     /// Whether a value, or an extension of it, still has to be read.
     fn is_sought(&self, at: &Position<'_>, value: Value) -> bool {
-        let is_sought = |it: u32| at.expected[it as usize] > 0 || self.is_passed[it as usize];
+        let is_sought =
+            |reached: u32| at.expected[reached as usize] > 0 || self.is_passed[reached as usize];
         self.has_unequal || at.machine.values.reach(value).any(is_sought)
     }
 

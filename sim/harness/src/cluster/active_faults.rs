@@ -166,7 +166,7 @@ impl ActiveFaults {
     /// nemesis event counts once.
     pub fn begin(&mut self, what: ActiveFault, target: FaultTarget, before: EffectCounts) {
         self.end(target, |other| other == what && what.lifetime != Lifetime::UntilEnded);
-        let predicate = |it: &&mut Lasting| it.is_new && it.what == what;
+        let predicate = |lasting: &&mut Lasting| lasting.is_new && lasting.what == what;
         match self.lasting.iter_mut().find(predicate) {
             Some(lasting) => {
                 lasting.begun.push(target);

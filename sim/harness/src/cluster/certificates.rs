@@ -123,7 +123,9 @@ impl Control<'_> {
         let trusted = place(verifier, "trusted-ca-file").and_then(|it| loaded.get(&it));
         let (Some((certificate, _)), Some(trusted)) = (presented, trusted) else { return true };
         let now_ms = self.wall_clock_ms(verifier);
-        let is_trusted = |it: &Certificate| trusted.contains(it) && is_current(it, now_ms);
+        let is_trusted = |certificate: &Certificate| {
+            trusted.contains(certificate) && is_current(certificate, now_ms)
+        };
         is_current(certificate, now_ms) && certificate.issuer.as_deref().is_some_and(is_trusted)
     }
 

@@ -105,8 +105,8 @@ impl Control<'_> {
         }
         let name_of = |(_, urls): &(u64, Vec<String>)| {
             let address = |url: &String| url.rsplit('/').next().map(str::to_owned);
-            let has_url = |it: &MemberIndex| {
-                let own = self.cluster.urls(self.world, *it, None);
+            let has_url = |member: &MemberIndex| {
+                let own = self.cluster.urls(self.world, *member, None);
                 own.iter().any(|own| urls.iter().any(|url| address(url) == address(own)))
             };
             let host = self.cluster.servers().into_iter().find(has_url);

@@ -194,9 +194,12 @@ impl Control<'_> {
                 // A sidecar may have restored a cluster under the ID that these flags give.
                 let mut directories = self.cluster[member].disk.directories.iter();
                 let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
-                let predicate = |it: &Origin| match it.cluster {
-                    Some(_) => it.cluster == first,
-                    None => it.initial_cluster == entries(listed) && it.token.as_deref() == token,
+                let predicate = |origin: &Origin| match origin.cluster {
+                    Some(_) => origin.cluster == first,
+                    None => {
+                        origin.initial_cluster == entries(listed)
+                            && origin.token.as_deref() == token
+                    }
                 };
                 let restored = self.cluster.generations.origins.iter().rposition(predicate);
                 restored.map_or(self.first_generation(), |at| at + 1)

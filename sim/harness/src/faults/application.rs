@@ -155,13 +155,13 @@ pub fn kind_of_call(call: &Call) -> &'static str {
     }
 }
 
-fn choose<'a>(it: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
-    let all = Vec::from_iter(it.view.callers.iter().filter(|it| fits(it)));
-    (!all.is_empty()).then(|| *it.stream.pick(&all))
+fn choose<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
+    let all = Vec::from_iter(strike.view.callers.iter().filter(|it| fits(it)));
+    (!all.is_empty()).then(|| *strike.stream.pick(&all))
 }
 
-fn links(it: &Strike<'_>, host: MemberIndex) -> Sides {
-    it.view.sides(&[host], &it.view.others(&[host]), Direction::Both)
+fn links(strike: &Strike<'_>, host: MemberIndex) -> Sides {
+    strike.view.sides(&[host], &strike.view.others(&[host]), Direction::Both)
 }
 
 fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
@@ -179,10 +179,10 @@ fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Par
 }
 
 /// Cuts an application off. In half of the faults, its connections do not survive that.
-fn isolate(it: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
-    match *it.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
-        None => cut(&links(it, host), NOW, lasts),
-        Some(reset) => sever(&links(it, host), NOW, reset, lasts),
+fn isolate(strike: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
+    match *strike.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
+        None => cut(&links(strike, host), NOW, lasts),
+        Some(reset) => sever(&links(strike, host), NOW, reset, lasts),
     }
 }
 
@@ -190,22 +190,26 @@ fn tick() -> Request {
     Request::Put { key: TICK.to_owned(), value: "1".to_owned(), size: 0, lease: 0, prev_kv: false }
 }
 
-fn lost_answer(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |_| true) else { return Vec::new() };
-    it.members = vec![caller.members[0]];
-    let back = it.view.sides(&it.members, &[caller.host], Direction::OneWay);
-    let from = if caller.opens_watch { *it.stream.pick(&[NOW, CREATION]) } else { NOW };
-    let late = COMMIT + it.lasts;
-    match it.word("then") {
+fn lost_answer(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    strike.members = vec![caller.members[0]];
+    let back = strike.view.sides(&strike.members, &[caller.host], Direction::OneWay);
+    let from = if caller.opens_watch { *strike.stream.pick(&[NOW, CREATION]) } else { NOW };
+    let late = COMMIT + strike.lasts;
+    match strike.word("then") {
         "silence" => sever(&back, from, late, late),
         "delay" => cut(&back, from, late),
         "crash" => [
-            vec![(COMMIT, Action::Kill(it.targets())), (late, it.start())],
+            vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())],
             sever(&back, from, COMMIT, COMMIT),
         ]
         .concat(),
-        "timeout" if it.view.has_free_peer_links() => cut(
-            &it.view.sides(&it.view.others(&it.members), &it.members, Direction::OneWay),
+        "timeout" if strike.view.has_free_peer_links() => cut(
+            &strike.view.sides(
+                &strike.view.others(&strike.members),
+                &strike.members,
+                Direction::OneWay,
+            ),
             NOW,
             REQUEST_TIMEOUT,
         ),
@@ -213,73 +217,78 @@ fn lost_answer(it: &mut Strike<'_>) -> Parts {
     }
 }
 
-fn lease_timeout(it: &mut Strike<'_>) -> Parts {
-    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(it, |it| it.ttl.is_some()) else {
+fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
+    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(strike, |it| it.ttl.is_some()) else {
         return Vec::new();
     };
     // Clients renew after a third of the TTL, so a shorter fault can also end the lease.
-    it.lasts = match it.word("length") {
-        "shorter" => it.stream.duration(ttl / 2, ttl),
-        _ => EXPIRY_LAG + it.stream.duration(ttl, ttl * 3 / 2),
+    strike.lasts = match strike.word("length") {
+        "shorter" => strike.stream.duration(ttl / 2, ttl),
+        _ => EXPIRY_LAG + strike.stream.duration(ttl, ttl * 3 / 2),
     };
-    it.members = vec![host];
-    match it.word("by") {
-        "pause" => it.between(Action::Pause(it.targets()), Action::Resume(it.targets())),
-        _ => isolate(it, host, it.lasts),
+    strike.members = vec![host];
+    match strike.word("by") {
+        "pause" => {
+            strike.between(Action::Pause(strike.targets()), Action::Resume(strike.targets()))
+        }
+        _ => isolate(strike, host, strike.lasts),
     }
 }
 
-fn broken_watch(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |it| it.is_watching) else { return Vec::new() };
-    let until = it.lasts + 3 * COMMIT;
-    let reset = *it.stream.pick(&[NOW, until]);
-    let mut parts = sever(&links(it, caller.host), NOW, reset, until);
+fn broken_watch(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |it| it.is_watching) else { return Vec::new() };
+    let until = strike.lasts + 3 * COMMIT;
+    let reset = *strike.stream.pick(&[NOW, until]);
+    let mut parts = sever(&links(strike, caller.host), NOW, reset, until);
     // A watch can still begin at the compacted revision, so one write would not be enough.
-    parts.extend([(it.lasts, sent(tick())), (it.lasts, sent(tick()))]);
+    parts.extend([(strike.lasts, sent(tick())), (strike.lasts, sent(tick()))]);
     let compact = Request::Compact { revision: None, physical: false };
-    parts.extend(it.chance("compact").then(|| (it.lasts + COMMIT, sent(compact))));
+    parts.extend(strike.chance("compact").then(|| (strike.lasts + COMMIT, sent(compact))));
     parts
 }
 
-fn leaderless_member(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |_| true).filter(|_| it.view.has_free_peer_links()) else {
+fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |_| true).filter(|_| strike.view.has_free_peer_links())
+    else {
         return Vec::new();
     };
-    let member = *it.stream.pick(&caller.members);
-    cut(&links(it, member), NOW, it.lasts)
+    let member = *strike.stream.pick(&caller.members);
+    cut(&links(strike, member), NOW, strike.lasts)
 }
 
-fn stale_member(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |_| true).filter(|_| it.view.has_free_peer_links()) else {
+fn stale_member(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |_| true).filter(|_| strike.view.has_free_peer_links())
+    else {
         return Vec::new();
     };
     // A former leader is a term behind, and a follower only some revisions.
-    let any = *it.stream.pick(&it.view.others(&caller.members[..1]));
-    let stale = *it.stream.pick(&[any, it.view.leader.unwrap_or(any)]);
-    let others = it.view.others(&[stale]);
-    let turn = it.lasts * 2 / 5;
-    let away = |members: &[MemberIndex]| it.view.sides(&[caller.host], members, Direction::Both);
+    let any = *strike.stream.pick(&strike.view.others(&caller.members[..1]));
+    let stale = *strike.stream.pick(&[any, strike.view.leader.unwrap_or(any)]);
+    let others = strike.view.others(&[stale]);
+    let turn = strike.lasts * 2 / 5;
+    let away =
+        |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);
     [
-        cut(&links(it, stale), NOW, it.lasts),
+        cut(&links(strike, stale), NOW, strike.lasts),
         sever(&away(&[stale]), NOW, NOW, turn),
-        vec![(turn * 3 / 4, sent_to(it.view.named(&others).pop(), tick()))],
-        sever(&away(&others), turn, turn, it.lasts),
+        vec![(turn * 3 / 4, sent_to(strike.view.named(&others).pop(), tick()))],
+        sever(&away(&others), turn, turn, strike.lasts),
     ]
     .concat()
 }
 
-fn silent_connection(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |_| true) else { return Vec::new() };
-    let member = *it.stream.pick(&caller.members);
-    vec![(NOW, Action::HalfOpen(it.view.sides(&[caller.host], &[member], Direction::OneWay)))]
+fn silent_connection(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    let member = *strike.stream.pick(&caller.members);
+    vec![(NOW, Action::HalfOpen(strike.view.sides(&[caller.host], &[member], Direction::OneWay)))]
 }
 
 /// Each use of a simple token renews it, so only an application that is silent loses it.
-fn token_expiry(it: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(it, |it| it.has_token) else { return Vec::new() };
-    let flag = it.view.flags[caller.members[0]].iter().find(|it| it.0 == "auth-token-ttl");
+fn token_expiry(strike: &mut Strike<'_>) -> Parts {
+    let Some(caller) = choose(strike, |it| it.has_token) else { return Vec::new() };
+    let flag = strike.view.flags[caller.members[0]].iter().find(|it| it.0 == "auth-token-ttl");
     let ttl_s = flag
         .and_then(|it| it.1.parse().ok())
         .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
-    isolate(it, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
+    isolate(strike, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
 }

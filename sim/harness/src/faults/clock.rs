@@ -31,43 +31,44 @@ const NEMESES: &[Nemesis] = &[
     Nemesis::new("clock", "wall clocks jump, and jump back after a while")
         .takes(&[TARGETS, JUMP, EVERY, FOR])
         .needs(&[Capability::ClockFaults])
-        .draws(Aim::Members, |it| {
-            let [away, back] = jumps(it);
-            it.between(away, back)
+        .draws(Aim::Members, |strike| {
+            let [away, back] = jumps(strike);
+            strike.between(away, back)
         }),
     Nemesis::new("drift", "clocks run too fast or too slow for a while")
         .takes(&[TARGETS, PPM, OF, EVERY, FOR])
         .needs(&[Capability::ClockFaults])
-        .draws(Aim::Members, |it| {
-            let most = it.number("ppm").min(500_000);
-            let ppm = it.stream.within(most.min(1)..=most) as i32 * sign(it);
-            drift(it, ClockFault::Drift { ppm }, ClockFault::DriftWall { ppm })
+        .draws(Aim::Members, |strike| {
+            let most = strike.number("ppm").min(500_000);
+            let ppm = strike.stream.within(most.min(1)..=most) as i32 * sign(strike);
+            drift(strike, ClockFault::Drift { ppm }, ClockFault::DriftWall { ppm })
         }),
     Nemesis::new("strobe", "wall clocks jump back and forth")
         .takes(&[TARGETS, Parameter { default: "1s..10s", ..JUMP }, PERIOD, EVERY, FOR])
         .needs(&[Capability::ClockFaults])
-        .draws(Aim::Members, |it| {
-            let [away, back] = jumps(it);
-            it.toggle(&away, &back)
+        .draws(Aim::Members, |strike| {
+            let [away, back] = jumps(strike);
+            strike.toggle(&away, &back)
         }),
     Nemesis::new("freeze", "clocks freeze for a while")
         .takes(&[TARGETS, OF, EVERY, FOR])
         .needs(&[Capability::ClockFaults])
-        .draws(Aim::Members, |it| drift(it, ClockFault::Freeze, ClockFault::FreezeWall)),
+        .draws(Aim::Members, |strike| drift(strike, ClockFault::Freeze, ClockFault::FreezeWall)),
 ];
 
-fn sign(it: &mut Strike<'_>) -> i32 {
-    if it.stream.chance_per_10k(5_000) { 1 } else { -1 }
+fn sign(strike: &mut Strike<'_>) -> i32 {
+    if strike.stream.chance_per_10k(5_000) { 1 } else { -1 }
 }
 
-fn jumps(it: &mut Strike<'_>) -> [Action; 2] {
-    let by_ms = it.duration("jump").as_millis() as i64 * i64::from(sign(it));
-    [by_ms, -by_ms].map(|by_ms| Action::Clock(it.targets(), ClockFault::JumpWall { by_ms }))
+fn jumps(strike: &mut Strike<'_>) -> [Action; 2] {
+    let by_ms = strike.duration("jump").as_millis() as i64 * i64::from(sign(strike));
+    [by_ms, -by_ms].map(|by_ms| Action::Clock(strike.targets(), ClockFault::JumpWall { by_ms }))
 }
 
-fn drift(it: &mut Strike<'_>, both: ClockFault, wall: ClockFault) -> Parts {
-    let fault = if it.word("of") == "both" { both } else { wall };
-    it.between(Action::Clock(it.targets(), fault), Action::Clock(it.targets(), NO_DRIFT))
+fn drift(strike: &mut Strike<'_>, both: ClockFault, wall: ClockFault) -> Parts {
+    let fault = if strike.word("of") == "both" { both } else { wall };
+    strike
+        .between(Action::Clock(strike.targets(), fault), Action::Clock(strike.targets(), NO_DRIFT))
 }
 
 /// `clock TARGETS ...`.
@@ -102,7 +103,8 @@ fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
 /// Begins a jump, unless it cancels all earlier jumps or one of them. Then it ends those.
 fn record_jump(control: &mut Control<'_>, member: MemberIndex, by_ms: i64) {
     let jump = |by_ms| ActiveFault::permanent(FaultKind::Clock, &[]).with(Detail::Jump(by_ms));
-    let size = |it: ActiveFault| if let Detail::Jump(ms) = it.detail { Some(ms) } else { None };
+    let size =
+        |fault: ActiveFault| if let Detail::Jump(ms) = fault.detail { Some(ms) } else { None };
     let faults = &mut control.cluster.faults;
     let target = FaultTarget::Member(member);
     let earlier: Vec<i64> = faults.of(target).filter_map(size).collect();

@@ -30,17 +30,17 @@ const NEMESES: &[Nemesis] = &[
     Nemesis::new("reset", "a member's connections to its peers or its clients are reset")
         .takes(&[TARGETS, Parameter { default: "25%", ..CLIENTS }, EVERY])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |it| once(links(it), Action::Reset)),
+        .draws(Aim::PeerLinks, |strike| once(links(strike), Action::Reset)),
     Nemesis::new("half-open", "a member's connections are dropped without notifying one end")
         .takes(&[TARGETS, DIRECTION, CLIENTS, EVERY])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |it| {
-            once(directed(links(it), it.word("direction")), Action::HalfOpen)
+        .draws(Aim::PeerLinks, |strike| {
+            once(directed(links(strike), strike.word("direction")), Action::HalfOpen)
         }),
 ];
 
-fn links(it: &mut Strike<'_>) -> Sides {
-    if it.chance("clients") { it.client_links() } else { it.peer_links() }
+fn links(strike: &mut Strike<'_>) -> Sides {
+    if strike.chance("clients") { strike.client_links() } else { strike.peer_links() }
 }
 
 fn once(sides: Sides, action: fn(Sides) -> Action) -> Parts {

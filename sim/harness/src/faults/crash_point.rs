@@ -58,9 +58,9 @@ const NEMESES: &[Nemesis] = &[
             FOR,
         ])
         .needs(&[Capability::CrashPoints])
-        .draws(Aim::Members, |it| {
-            let disarm = Action::KillAt(it.targets(), None);
-            vec![(NOW, draw(it)), (it.lasts, disarm), (it.lasts, it.start())]
+        .draws(Aim::Members, |strike| {
+            let disarm = Action::KillAt(strike.targets(), None);
+            vec![(NOW, draw(strike)), (strike.lasts, disarm), (strike.lasts, strike.start())]
         }),
     Nemesis::new("left-behind", "a member is partitioned, and then killed while it catches up")
         .takes(&[TARGETS, AT, Parameter { default: "20", ..COUNT }, POWER, EVERY, FOR])
@@ -68,33 +68,34 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::Own, left_behind),
 ];
 
-fn left_behind(it: &mut Strike<'_>) -> Parts {
-    if it.view.has_cuts {
+fn left_behind(strike: &mut Strike<'_>) -> Parts {
+    if strike.view.has_cuts {
         return Vec::new();
     }
-    it.members = it.view.targets(it.settings, it.stream);
-    let sides = it.view.sides(&it.view.others(&it.members), &it.members, Direction::Both);
+    strike.members = strike.view.targets(strike.settings, strike.stream);
+    let sides =
+        strike.view.sides(&strike.view.others(&strike.members), &strike.members, Direction::Both);
     let Some(sides) = nonempty(sides) else { return Vec::new() };
     vec![
         (NOW, Action::Cut(sides.clone(), MessageClass::All)),
-        (it.lasts, draw(it)),
-        (it.lasts, Action::Heal(Some(sides))),
-        (it.lasts + CATCHES_UP, Action::KillAt(it.targets(), None)),
-        (it.lasts + CATCHES_UP, it.start()),
+        (strike.lasts, draw(strike)),
+        (strike.lasts, Action::Heal(Some(sides))),
+        (strike.lasts + CATCHES_UP, Action::KillAt(strike.targets(), None)),
+        (strike.lasts + CATCHES_UP, strike.start()),
     ]
 }
 
-fn draw(it: &mut Strike<'_>) -> Action {
-    let occasion = match it.one_of(&CRASH_TRIGGERS, "at") {
-        CrashTrigger::Send(_) if !it.view.sees_messages => CrashTrigger::Disk,
+fn draw(strike: &mut Strike<'_>) -> Action {
+    let occasion = match strike.one_of(&CRASH_TRIGGERS, "at") {
+        CrashTrigger::Send(_) if !strike.view.sees_messages => CrashTrigger::Disk,
         occasion => occasion,
     };
-    let side = *it.stream.pick(&[Side::Before, Side::After]);
-    let most = it.number("count").clamp(1, u64::from(u32::MAX));
-    let count = it.stream.within(1..=most) as u32;
-    let power = it.chance("power");
+    let side = *strike.stream.pick(&[Side::Before, Side::After]);
+    let most = strike.number("count").clamp(1, u64::from(u32::MAX));
+    let count = strike.stream.within(1..=most) as u32;
+    let power = strike.chance("power");
     let point = CrashPoint { side, occasion, count, power, names_only: false, back: None };
-    Action::KillAt(it.targets(), Some(point))
+    Action::KillAt(strike.targets(), Some(point))
 }
 
 /// `kill-at TARGETS ...`. Without a crash point, it disarms the current one.

@@ -52,33 +52,37 @@ const NEMESES: &[Nemesis] = &[
         "rot",
         "a bit flips in the logs of at most a minority, which must refuse to start",
     )
-    .draws(Aim::Expendable, |it| while_down(DiskFault::Rot, it)),
+    .draws(Aim::Expendable, |strike| while_down(DiskFault::Rot, strike)),
     Nemesis::new(
         "roll-back",
         "at most a minority of members have their disks rolled back, and stay down",
     )
-    .draws(Aim::Expendable, |it| {
-        let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| it.disk(step));
-        vec![(NOW, save), (it.lasts, Action::Kill(it.targets())), (it.lasts, back)]
+    .draws(Aim::Expendable, |strike| {
+        let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| strike.disk(step));
+        vec![(NOW, save), (strike.lasts, Action::Kill(strike.targets())), (strike.lasts, back)]
     }),
     Nemesis::new("lost-files", "at most a minority loses files of its log, and stays down")
         .takes(&[TARGETS, LOST, EVERY, FOR])
-        .draws(Aim::Expendable, |it| {
-            let fault = DiskFault::Lose(it.one_of(&MISSING, "what"));
-            vec![(NOW, Action::Kill(it.targets())), (NOW, it.disk(fault))]
+        .draws(Aim::Expendable, |strike| {
+            let fault = DiskFault::Lose(strike.one_of(&MISSING, "what"));
+            vec![(NOW, Action::Kill(strike.targets())), (NOW, strike.disk(fault))]
         }),
     Nemesis::new(
         "damaged-files",
         "at most a minority restarts with a damaged database or snapshot",
     )
     .takes(&[TARGETS, HARM, EVERY, FOR])
-    .draws(Aim::Expendable, |it| {
-        while_down(DiskFault::FileDamage(it.one_of(&FILE_DAMAGES, "what")), it)
+    .draws(Aim::Expendable, |strike| {
+        while_down(DiskFault::FileDamage(strike.one_of(&FILE_DAMAGES, "what")), strike)
     }),
 ];
 
-fn while_down(fault: DiskFault, it: &Strike<'_>) -> Parts {
-    vec![(NOW, Action::Kill(it.targets())), (NOW, it.disk(fault)), (it.lasts, it.start())]
+fn while_down(fault: DiskFault, strike: &Strike<'_>) -> Parts {
+    vec![
+        (NOW, Action::Kill(strike.targets())),
+        (NOW, strike.disk(fault)),
+        (strike.lasts, strike.start()),
+    ]
 }
 
 /// Damages a member's files, and returns whether it did. A scheduled fault does so only once for

@@ -51,55 +51,63 @@ const ABOUT: Parameter = choice(
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("hang", "disk syncs hang for a while")
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Members, |it| for_a_while(DiskFault::Hang, it)),
+        .draws(Aim::Members, |strike| for_a_while(DiskFault::Hang, strike)),
     Nemesis::new("slow-disk", "disk syncs are slow")
         .takes(&[TARGETS, parameter("latency", Span, "20ms..500ms", "sync latency"), EVERY, FOR])
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Members, |it| for_a_while(slow_syncs(it.duration("latency")), it)),
+        .draws(Aim::Members, |strike| for_a_while(slow_syncs(strike.duration("latency")), strike)),
     Nemesis::new("narrow-disk", "disk bandwidth is limited")
         .takes(&[TARGETS, parameter("bandwidth", Size, "1MB", "bytes per second"), EVERY, FOR])
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Members, |it| {
-            for_a_while(DiskFault::Bandwidth(it.number("bandwidth").max(1)), it)
+        .draws(Aim::Members, |strike| {
+            for_a_while(DiskFault::Bandwidth(strike.number("bandwidth").max(1)), strike)
         }),
     Nemesis::new("full", "a disk is full for a while; members that exit are restarted")
         .needs(&[Capability::FullDisks])
-        .draws(Aim::Members, |it| fatal(DiskFault::Full, it)),
+        .draws(Aim::Members, |strike| fatal(DiskFault::Full, strike)),
     Nemesis::new("read-only", "a disk is read-only until its host reboots; the member exits")
         .needs(&[Capability::DiskFaults, Capability::PowerLoss])
-        .draws(Aim::Members, |it| {
-            let reboot = (it.lasts, Action::PowerLoss(it.targets()));
-            vec![(NOW, it.disk(DiskFault::ReadOnly)), reboot, (it.lasts + STEP, it.start())]
+        .draws(Aim::Members, |strike| {
+            let reboot = (strike.lasts, Action::PowerLoss(strike.targets()));
+            vec![
+                (NOW, strike.disk(DiskFault::ReadOnly)),
+                reboot,
+                (strike.lasts + STEP, strike.start()),
+            ]
         }),
     Nemesis::new("sync-error", "one sync fails on at most a minority, which exits and restarts")
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Expendable, |it| fatal(DiskFault::SyncError, it)),
+        .draws(Aim::Expendable, |strike| fatal(DiskFault::SyncError, strike)),
     Nemesis::new("write-error", "one write fails; the member exits and is restarted")
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Members, |it| fatal(DiskFault::WriteError, it)),
+        .draws(Aim::Members, |strike| fatal(DiskFault::WriteError, strike)),
     Nemesis::new("read-error", "a member is killed, fails to read its log, and is restarted later")
         .needs(&[Capability::DiskFaults])
-        .draws(Aim::Members, |it| {
+        .draws(Aim::Members, |strike| {
             vec![
-                (NOW, Action::Kill(it.targets())),
-                (NOW, it.disk(DiskFault::ReadError)),
-                (STEP, it.start()),
-                (it.lasts, it.disk(DiskFault::Recover)),
-                (it.lasts + STEP, it.start()),
+                (NOW, Action::Kill(strike.targets())),
+                (NOW, strike.disk(DiskFault::ReadError)),
+                (STEP, strike.start()),
+                (strike.lasts, strike.disk(DiskFault::Recover)),
+                (strike.lasts + STEP, strike.start()),
             ]
         }),
     Nemesis::new("lies", "at most a minority loses synced writes in a power loss, and stays down")
         .takes(&[TARGETS, ABOUT, EVERY, FOR])
         .needs(&[Capability::DiskFaults, Capability::PowerLoss])
-        .draws(Aim::Expendable, |it| {
-            let fault = match it.word("about") {
+        .draws(Aim::Expendable, |strike| {
+            let fault = match strike.word("about") {
                 "syncs" => DiskFault::SyncsLie,
                 "names" => DiskFault::NamesLie,
                 "lost-write" => DiskFault::LostWrite,
                 _ => DiskFault::MisdirectedWrite,
             };
-            let power_loss = (it.lasts, Action::PowerLoss(it.targets()));
-            vec![(NOW, it.disk(fault)), power_loss, (it.lasts, it.disk(DiskFault::Recover))]
+            let power_loss = (strike.lasts, Action::PowerLoss(strike.targets()));
+            vec![
+                (NOW, strike.disk(fault)),
+                power_loss,
+                (strike.lasts, strike.disk(DiskFault::Recover)),
+            ]
         }),
 ];
 
@@ -108,13 +116,13 @@ pub fn slow_syncs(latency: Duration) -> DiskFault {
     DiskFault::SyncLatency(OperationTime::constant(latency.as_nanos() as u64))
 }
 
-fn for_a_while(fault: DiskFault, it: &Strike<'_>) -> Parts {
-    it.between(it.disk(fault), it.disk(DiskFault::Recover))
+fn for_a_while(fault: DiskFault, strike: &Strike<'_>) -> Parts {
+    strike.between(strike.disk(fault), strike.disk(DiskFault::Recover))
 }
 
 /// A fault that makes members exit, so that they must be started after it.
-fn fatal(fault: DiskFault, it: &Strike<'_>) -> Parts {
-    [for_a_while(fault, it), vec![(it.lasts + STEP, it.start())]].concat()
+fn fatal(fault: DiskFault, strike: &Strike<'_>) -> Parts {
+    [for_a_while(fault, strike), vec![(strike.lasts + STEP, strike.start())]].concat()
 }
 
 /// `disk TARGETS FAULT`.

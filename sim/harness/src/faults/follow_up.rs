@@ -46,44 +46,50 @@ const NEMESES: &[Nemesis] = &[
 ];
 
 /// Chooses one member. Returns two largest minorities among the others, which do not overlap.
-fn choose(it: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
-    it.members = it.view.targets(it.settings, it.stream);
-    let mut others = it.view.others(&it.members);
-    it.stream.shuffle(&mut others);
+fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
+    strike.members = strike.view.targets(strike.settings, strike.stream);
+    let mut others = strike.view.others(&strike.members);
+    strike.stream.shuffle(&mut others);
     let size = others.len() / 2;
-    (it.members.len() == 1 && size > 0).then(|| [0, size].map(|at| others[at..][..size].to_vec()))
+    (strike.members.len() == 1 && size > 0)
+        .then(|| [0, size].map(|at| others[at..][..size].to_vec()))
 }
 
 /// Isolates members for the fault's duration. The reset drops the messages that TCP has kept for
 /// them: with those, they would catch up without a snapshot.
-fn isolate(it: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
-    let sides: Sides = it.view.sides(members, &it.view.others(members), Direction::Both);
+fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
+    let sides: Sides = strike.view.sides(members, &strike.view.others(members), Direction::Both);
     vec![
         (from, Action::Cut(sides.clone(), MessageClass::All)),
-        (from + it.lasts, Action::Reset(sides.clone())),
-        (from + it.lasts, Action::Heal(Some(sides))),
+        (from + strike.lasts, Action::Reset(sides.clone())),
+        (from + strike.lasts, Action::Heal(Some(sides))),
     ]
 }
 
-fn crash(it: &mut Strike<'_>, at: Duration) -> Parts {
-    let crash = if it.chance("power") { Action::PowerLoss } else { Action::Kill };
-    vec![(at, crash(it.targets())), (at + DOWN, it.start())]
+fn crash(strike: &mut Strike<'_>, at: Duration) -> Parts {
+    let crash = if strike.chance("power") { Action::PowerLoss } else { Action::Kill };
+    vec![(at, crash(strike.targets())), (at + DOWN, strike.start())]
 }
 
-fn catch_up(it: &mut Strike<'_>) -> Parts {
-    let Some([minority, _]) = choose(it) else { return Vec::new() };
-    let at = it.lasts + it.stream.duration(CATCHES_UP.0, CATCHES_UP.1);
-    let then = match it.word("then") {
-        "lead" => vec![(at, sent(Request::MoveLeader { to: it.targets().remove(0) }))],
-        "crash" => crash(it, at),
-        "quorum" => [crash(it, at), isolate(it, &minority, at)].concat(),
+fn catch_up(strike: &mut Strike<'_>) -> Parts {
+    let Some([minority, _]) = choose(strike) else { return Vec::new() };
+    let at = strike.lasts + strike.stream.duration(CATCHES_UP.0, CATCHES_UP.1);
+    let then = match strike.word("then") {
+        "lead" => vec![(at, sent(Request::MoveLeader { to: strike.targets().remove(0) }))],
+        "crash" => crash(strike, at),
+        "quorum" => [crash(strike, at), isolate(strike, &minority, at)].concat(),
         _ => Vec::new(),
     };
-    [isolate(it, &it.members, NOW), then].concat()
+    [isolate(strike, &strike.members, NOW), then].concat()
 }
 
 /// What the first quorum has committed reaches the second only through one member's disk.
-fn quorum_shift(it: &mut Strike<'_>) -> Parts {
-    let Some([first, second]) = choose(it) else { return Vec::new() };
-    [isolate(it, &first, NOW), crash(it, it.lasts), isolate(it, &second, it.lasts)].concat()
+fn quorum_shift(strike: &mut Strike<'_>) -> Parts {
+    let Some([first, second]) = choose(strike) else { return Vec::new() };
+    [
+        isolate(strike, &first, NOW),
+        crash(strike, strike.lasts),
+        isolate(strike, &second, strike.lasts),
+    ]
+    .concat()
 }

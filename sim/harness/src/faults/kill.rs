@@ -13,7 +13,7 @@ pub const NONE_RAN: &str = "none of these members was running";
 pub const KIND: Kind = Kind { nemeses: &[KILL], ..Kind::DEFAULT };
 
 const KILL: Nemesis = Nemesis::new("kill", "processes are killed, and started again after a while")
-    .draws(Aim::Members, |it| it.between(Action::Kill(it.targets()), it.start()));
+    .draws(Aim::Members, |strike| strike.between(Action::Kill(strike.targets()), strike.start()));
 
 /// `kill TARGETS`.
 pub fn kill(targets: &mut Targets) -> Injection<'_> {

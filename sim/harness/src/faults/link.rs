@@ -63,18 +63,18 @@ const NEMESES: &[Nemesis] = &[
 ];
 
 /// Gives some links the qualities that the nemesis has parameters for.
-fn draw(it: &mut Strike<'_>) -> Parts {
-    let sides = match it.chance("clients") {
-        true => (!it.view.has_client_cuts).then(|| it.client_links()),
-        false => it.view.has_free_peer_links().then(|| it.peer_links()),
+fn draw(strike: &mut Strike<'_>) -> Parts {
+    let sides = match strike.chance("clients") {
+        true => (!strike.view.has_client_cuts).then(|| strike.client_links()),
+        false => strike.view.has_free_peer_links().then(|| strike.peer_links()),
     };
     let Some(sides) = sides.and_then(nonempty) else { return Vec::new() };
-    let given = |of: Parameter| Some((of.name.to_owned(), it.settings.get(of.name)?.clone()));
+    let given = |of: Parameter| Some((of.name.to_owned(), strike.settings.get(of.name)?.clone()));
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
     let bad = Settings(qualities.into_iter().filter_map(given).collect());
     // The qualities that a `link` statement omits return to their usual values.
     let usual = Settings(vec![("loss".to_owned(), Value::Percent(0))]);
-    it.between(Action::Link(sides.clone(), bad), Action::Link(sides, usual))
+    strike.between(Action::Link(sides.clone(), bad), Action::Link(sides, usual))
 }
 
 /// `link SIDES ...`. With `usual`, it sets the quality that the links have without a fault.

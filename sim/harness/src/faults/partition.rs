@@ -54,41 +54,43 @@ const NEMESES: &[Nemesis] = &[
     Nemesis::new("partition", "members are partitioned from each other")
         .takes(&[SHAPE, DIRECTION, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |it| {
-            let cuts = shape_cuts(it.word("shape"), it.view, it.stream).into_iter();
-            let direction = it.word("direction");
-            cut_for(it.lasts, cuts.map(|sides| directed(sides, direction)), MessageClass::All)
+        .draws(Aim::PeerLinks, |strike| {
+            let cuts = shape_cuts(strike.word("shape"), strike.view, strike.stream).into_iter();
+            let direction = strike.word("direction");
+            cut_for(strike.lasts, cuts.map(|sides| directed(sides, direction)), MessageClass::All)
         }),
     Nemesis::new("one-way", "a member cannot receive, or cannot send")
         .takes(&[WAY, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |it| {
-            let (role, direction) = it.word("way").split_once('-').expect("a way has two parts");
-            let members = it.view.role(role, it.stream);
-            let sides = it.view.sides(&members, &it.view.others(&members), Direction::Both);
-            cut_for(it.lasts, [directed(sides, direction)], MessageClass::All)
+        .draws(Aim::PeerLinks, |strike| {
+            let (role, direction) =
+                strike.word("way").split_once('-').expect("a way has two parts");
+            let members = strike.view.role(role, strike.stream);
+            let sides = strike.view.sides(&members, &strike.view.others(&members), Direction::Both);
+            cut_for(strike.lasts, [directed(sides, direction)], MessageClass::All)
         }),
     Nemesis::new("flapping", "a member's links are cut and healed repeatedly")
         .takes(&[TARGETS, PERIOD, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |it| {
-            let Some(sides) = nonempty(it.peer_links()) else { return Vec::new() };
-            it.toggle(&Action::Cut(sides.clone(), MessageClass::All), &Action::Heal(Some(sides)))
+        .draws(Aim::PeerLinks, |strike| {
+            let Some(sides) = nonempty(strike.peer_links()) else { return Vec::new() };
+            strike
+                .toggle(&Action::Cut(sides.clone(), MessageClass::All), &Action::Heal(Some(sides)))
         }),
     Nemesis::new("messages", "messages of one class between a member and the others are lost")
         .takes(&[CLASS, TARGETS, EVERY, FOR])
         .needs(&[Capability::MessageClasses])
-        .draws(Aim::PeerLinks, |it| {
-            let class = it.one_of(&CLASSES, "class");
-            cut_for(it.lasts, [it.peer_links()], class)
+        .draws(Aim::PeerLinks, |strike| {
+            let class = strike.one_of(&CLASSES, "class");
+            cut_for(strike.lasts, [strike.peer_links()], class)
         }),
     Nemesis::new("clients", "traffic from clients to a member, or back, is dropped")
         .takes(&[TARGETS, Parameter { default: "both,in,out", ..DIRECTION }, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::Own, |it| {
-            let is_free = !it.view.has_client_cuts;
-            let sides = is_free.then(|| directed(it.client_links(), it.word("direction")));
-            cut_for(it.lasts, sides, MessageClass::All)
+        .draws(Aim::Own, |strike| {
+            let is_free = !strike.view.has_client_cuts;
+            let sides = is_free.then(|| directed(strike.client_links(), strike.word("direction")));
+            cut_for(strike.lasts, sides, MessageClass::All)
         }),
 ];
 

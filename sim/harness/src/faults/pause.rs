@@ -16,8 +16,8 @@ const PAUSED: ActiveFault = ActiveFault::lasting(FaultKind::Pause, &[FaultEffect
 pub const KIND: Kind = Kind { nemeses: &[PAUSE], heal, ..Kind::DEFAULT };
 
 const PAUSE: Nemesis = Nemesis::new("pause", "processes are paused for a while")
-    .draws(Aim::Members, |it| {
-        it.between(Action::Pause(it.targets()), Action::Resume(it.targets()))
+    .draws(Aim::Members, |strike| {
+        strike.between(Action::Pause(strike.targets()), Action::Resume(strike.targets()))
     });
 
 /// `pause TARGETS`.

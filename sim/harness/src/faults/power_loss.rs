@@ -29,14 +29,14 @@ const POWER_LOSS: Nemesis =
     Nemesis::new("power-loss", "hosts lose power together, and start again")
         .takes(&[TARGETS, SHARE, EVERY, FOR])
         .needs(&[Capability::PowerLoss])
-        .draws(Aim::Members, |it| match it.chance("busy") {
-            false => it.between(Action::PowerLoss(it.targets()), it.start()),
+        .draws(Aim::Members, |strike| match strike.chance("busy") {
+            false => strike.between(Action::PowerLoss(strike.targets()), strike.start()),
             // Slow syncs let unsynced writes pile up.
             true => vec![
-                (NOW, it.disk(slow_syncs(BUSY * 2))),
-                (BUSY, Action::PowerLoss(it.targets())),
-                (BUSY, it.disk(DiskFault::Recover)),
-                (BUSY + it.lasts, it.start()),
+                (NOW, strike.disk(slow_syncs(BUSY * 2))),
+                (BUSY, Action::PowerLoss(strike.targets())),
+                (BUSY, strike.disk(DiskFault::Recover)),
+                (BUSY + strike.lasts, strike.start()),
             ],
         });
 

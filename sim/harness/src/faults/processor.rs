@@ -22,9 +22,9 @@ pub const KIND: Kind = Kind { nemeses: &[SLOW_PROCESSOR], heal, ..Kind::DEFAULT 
 const SLOW_PROCESSOR: Nemesis = Nemesis::new("slow-processor", "a member's CPU is slowed down")
     .takes(&[TARGETS, parameter("step", Span, "500us..5ms", "duration of each step"), EVERY, FOR])
     .needs(&[Capability::SlowProcessors])
-    .draws(Aim::Members, |it| {
-        let begin = Action::Processor(it.targets(), it.duration("step"));
-        it.between(begin, Action::Processor(it.targets(), Duration::ZERO))
+    .draws(Aim::Members, |strike| {
+        let begin = Action::Processor(strike.targets(), strike.duration("step"));
+        strike.between(begin, Action::Processor(strike.targets(), Duration::ZERO))
     });
 
 /// `processor TARGETS step=TIME`. A step of zero ends the fault.

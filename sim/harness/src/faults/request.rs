@@ -46,22 +46,25 @@ const CHANGE: Parameter =
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("membership", "members are replaced, added and removed; failed ones go first")
         .takes(&[CHANGE, TARGETS, EVERY, FOR])
-        .draws(Aim::Own, |it| membership(it.settings, it.view, it.stream, it.lasts)),
+        .draws(Aim::Own, |strike| {
+            membership(strike.settings, strike.view, strike.stream, strike.lasts)
+        }),
     Nemesis::new("defragment", "members defragment their databases, one or all at once")
         .takes(&[TARGETS, EVERY])
-        .draws(Aim::Members, |it| {
-            let targets = it.targets().into_iter();
+        .draws(Aim::Members, |strike| {
+            let targets = strike.targets().into_iter();
             targets.map(|via| (NOW, sent_to(Some(via), Request::Defragment))).collect()
         }),
     Nemesis::new("move-leader", "the leader is asked to transfer leadership to a follower")
         .takes(&[EVERY])
-        .draws(Aim::Own, |it| {
-            let followers = it.view.named(&it.view.role("follower", it.stream)).into_iter();
+        .draws(Aim::Own, |strike| {
+            let followers =
+                strike.view.named(&strike.view.role("follower", strike.stream)).into_iter();
             followers.map(|to| (NOW, sent(Request::MoveLeader { to }))).collect()
         }),
     Nemesis::new("calls", "a member is asked for a compaction or other maintenance")
         .takes(&[parameter("what", CALLS, "compact,hash,member-list", "the request"), EVERY])
-        .draws(Aim::Own, |it| call(it.settings, it.view, it.stream)),
+        .draws(Aim::Own, |strike| call(strike.settings, strike.view, strike.stream)),
 ];
 
 /// A request in an `at` line.

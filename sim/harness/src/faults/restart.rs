@@ -67,30 +67,35 @@ const FLAGS: Parameter = choice(
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("restart", "members are stopped gracefully and started again")
         .takes(&[TARGETS, EVERY])
-        .draws(Aim::Members, |it| vec![(NOW, Action::Restart(StartAction::plain(it.targets())))]),
+        .draws(Aim::Members, |strike| {
+            vec![(NOW, Action::Restart(StartAction::plain(strike.targets())))]
+        }),
     Nemesis::new("reconfigure", "members are restarted with other flags, then with the old ones")
         .takes(&[FLAGS, TARGETS, EVERY, FOR])
         .draws(Aim::Members, reconfigure),
 ];
 
-fn reconfigure(it: &mut Strike<'_>) -> Parts {
-    let what = match it.settings.words("flags") {
+fn reconfigure(strike: &mut Strike<'_>) -> Parts {
+    let what = match strike.settings.words("flags") {
         [only] => only.as_str(),
-        _ => it.word("flags"),
+        _ => strike.word("flags"),
     };
     let mut parts = Vec::new();
-    for &member in &it.members {
+    for &member in &strike.members {
         let change = match OTHER_FLAGS.iter().find(|(name, ..)| *name == what) {
             Some((name, default, values)) => {
-                let given = it.view.flags[member].iter().find(|(flag, _)| flag == name);
+                let given = strike.view.flags[member].iter().find(|(flag, _)| flag == name);
                 let before = given.map_or(*default, |(_, value)| value.as_str());
                 let others: Vec<&str> = values.iter().copied().filter(|it| *it != before).collect();
-                Some([*it.stream.pick(&others), before].map(|value| vec![Flag::new(name, value)]))
+                Some(
+                    [*strike.stream.pick(&others), before]
+                        .map(|value| vec![Flag::new(name, value)]),
+                )
             }
-            None => other_timing(it.view.timing[member], it.stream),
+            None => other_timing(strike.view.timing[member], strike.stream),
         };
-        for (at, flags) in [NOW, it.lasts].into_iter().zip(change.into_iter().flatten()) {
-            let targets = it.view.named(&[member]);
+        for (at, flags) in [NOW, strike.lasts].into_iter().zip(change.into_iter().flatten()) {
+            let targets = strike.view.named(&[member]);
             parts.push((at, Action::Restart(StartAction { targets, wipe: false, flags })));
         }
     }
@@ -129,8 +134,9 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
             true => control.launch_again(index),
             false => launch(control.world, &control.cluster.members, index, flags, wipe),
         };
-        let bootstraps =
-            |it: &Flag| matches!(&*setting(&it.name), "initial-cluster" | "initial-cluster-token");
+        let bootstraps = |flag: &Flag| {
+            matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token")
+        };
         control.cluster.has_other_bootstrap |=
             member.launch.is_none() && flags.iter().any(bootstraps);
         match &mut control.cluster[index].process {

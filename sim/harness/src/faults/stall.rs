@@ -84,9 +84,9 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
         Parameter { default: "3s..15s", ..FOR },
     ])
     .needs(&[Capability::Stalls])
-    .draws(Aim::Members, |it| {
-        let begin = Action::Stall(it.targets(), Some(draw(it.settings, it.stream)));
-        it.between(begin, Action::Stall(it.targets(), None))
+    .draws(Aim::Members, |strike| {
+        let begin = Action::Stall(strike.targets(), Some(draw(strike.settings, strike.stream)));
+        strike.between(begin, Action::Stall(strike.targets(), None))
     });
 
 /// Draws where threads stall. The fewer the sites, the more often a thread stalls at each.
@@ -115,8 +115,11 @@ pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injectio
     let injection = Injection::on_members(targets, move |control, member| {
         control.world.inject(Fault::Stall(member, stall.cloned()))?;
         // The member may never call a function that the script names.
-        let is_named = |it: &Stall| {
-            matches!(it.sites, StallSites::Named(_) | StallSites::Within(_) | StallSites::Places(_))
+        let is_named = |stall: &Stall| {
+            matches!(
+                stall.sites,
+                StallSites::Named(_) | StallSites::Within(_) | StallSites::Places(_)
+            )
         };
         if stall.is_some_and(is_named) {
             control.omissions.uncertain.push((member, FaultEffect::ThreadStalled, given.clone()));

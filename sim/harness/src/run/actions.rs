@@ -121,7 +121,7 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
 /// Waits until those of these members that were asked to stop have stopped. One that is paused,
 /// or whose disk hangs, cannot stop before the script goes on.
 pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
-    let is_held = |it: ActiveFault| matches!(it.kind, FaultKind::Pause | FaultKind::Hang);
+    let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
     let stopping = |runner: &Runner<'_>| {
         let mut stopping = members.iter().copied().filter(|it| runner.cluster[*it].is_stopping());
         stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
@@ -129,7 +129,7 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     let mut within = bounds::stop(runner.election());
     let until = runner.world.now().after(runner.time_limit(within));
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
-    let is_slow = |it: MemberIndex| bounds::slow_stop(&runner.history, it);
+    let is_slow = |member: MemberIndex| bounds::slow_stop(&runner.history, member);
     let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());
     if let Some(slow) = stopping(runner)
         && late.copied().all(|it| is_slow(it).is_some())

@@ -184,9 +184,9 @@ fn execute(
 fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
     let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
-    rest.find(|it| {
-        !policy::is_for_judge(it)
-            && !matches!(it, Statement::Run(_) | Statement::Wait(_) | Statement::WarmUp(_))
+    rest.find(|statement| {
+        !policy::is_for_judge(statement)
+            && !matches!(statement, Statement::Run(_) | Statement::Wait(_) | Statement::WarmUp(_))
     })
 }
 

@@ -82,10 +82,10 @@ impl Schedule {
     /// Notes an application's call, which is still on its way to the member.
     pub fn called(&mut self, host: MemberIndex, call: &Call, now: Time) {
         // Some calls are let through, or the second of a sequence would never be hit.
-        let woken = self.nemeses.iter_mut().position(|it| {
-            it.is_waiting
-                && awaited(&it.settings).iter().any(|it| it == kind_of_call(call))
-                && it.stream.below(3) > 0
+        let woken = self.nemeses.iter_mut().position(|nemesis| {
+            nemesis.is_waiting
+                && awaited(&nemesis.settings).iter().any(|kind| kind == kind_of_call(call))
+                && nemesis.stream.below(3) > 0
         });
         if let Some(index) = woken {
             self.nemeses[index].is_waiting = false;

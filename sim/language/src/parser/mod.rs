@@ -100,8 +100,10 @@ impl Reader {
         self.parser.keyword = keyword;
         let statement = STATEMENT.parse(&mut self.parser)?;
         self.parser.backups.extend(new_snapshot(&statement).cloned());
-        let is_app =
-            |it: &&Target| matches!(it, Target::Name(name) if self.parser.apps.contains(name));
+        let is_app = |target: &&Target| match target {
+            Target::Name(name) => self.parser.apps.contains(name),
+            _ => false,
+        };
         if let Some(app) = (STATEMENT.members)(&statement).into_iter().find(is_app) {
             let what = format!("{app} is an application, but this statement needs an etcd member");
             return invalid(column, what);

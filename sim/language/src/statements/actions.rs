@@ -285,7 +285,7 @@ syntax! {
 
 const PPM: Word<i32> = Word(
     "parts per million like `+200ppm`, less than a million",
-    |it| it.strip_suffix("ppm")?.parse().ok().filter(|it: &i32| it.unsigned_abs() < 1_000_000),
+    |it| it.strip_suffix("ppm")?.parse().ok().filter(|ppm: &i32| ppm.unsigned_abs() < 1_000_000),
     |ppm| format!("{ppm:+}ppm"),
 );
 

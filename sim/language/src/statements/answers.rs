@@ -121,9 +121,9 @@ const METRIC: Word<Comparison> = Word(
         let operand = number.map(|_| operand.to_owned()).or_else(|| selector(operand))?;
         Some(Comparison { subject: selector(subject)?, relation, operand })
     },
-    |it| {
-        let sign = word_for(&Relation::SIGNS, &it.relation);
-        quoted(&format!("{} {sign} {}", it.subject, it.operand))
+    |comparison| {
+        let sign = word_for(&Relation::SIGNS, &comparison.relation);
+        quoted(&format!("{} {sign} {}", comparison.subject, comparison.operand))
     },
 );
 
@@ -132,12 +132,15 @@ const METRIC: Word<Comparison> = Word(
 fn selector(text: &str) -> Option<String> {
     let text = text.replace('"', "").replace(", ", ",");
     let (name, labels) = text.split_once('{').unwrap_or((&text, "}"));
-    let is_name = |it: &str| {
-        it.starts_with(|first: char| first.is_ascii_alphabetic())
-            && it.chars().all(|it| it.is_ascii_alphanumeric() || "_:".contains(it))
+    let is_name = |text: &str| {
+        text.starts_with(|first: char| first.is_ascii_alphabetic())
+            && text
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || "_:".contains(character))
     };
-    let is_label =
-        |it: &str| it.split_once('=').is_some_and(|it| is_name(it.0) && !it.1.starts_with('~'));
+    let is_label = |text: &str| {
+        text.split_once('=').is_some_and(|pair| is_name(pair.0) && !pair.1.starts_with('~'))
+    };
     let is_valid = is_name(name) && labels.strip_suffix('}')?.split_terminator(',').all(is_label);
     (is_valid && !text.contains(' ')).then_some(text)
 }
@@ -146,10 +149,10 @@ fn selector(text: &str) -> Option<String> {
 const NOT_FIELDS: [&str; 7] = ["value", "count", "keys", "events", "revision", "hash", "ttl"];
 
 /// A comparison of a field: `db-size<1MB`, `kvs.0.version=2` or `version != "3.5.0"`.
-const FIELD: Custom<Comparison> = custom(field, |it| {
-    let sign = word_for(&Relation::SIGNS, &it.relation);
-    let operand = if it.operand.starts_with(SIGN) { QUOTED } else { TEXT };
-    format!(" {}{sign}{}", it.subject, operand.text(&it.operand))
+const FIELD: Custom<Comparison> = custom(field, |comparison| {
+    let sign = word_for(&Relation::SIGNS, &comparison.relation);
+    let operand = if comparison.operand.starts_with(SIGN) { QUOTED } else { TEXT };
+    format!(" {}{sign}{}", comparison.subject, operand.text(&comparison.operand))
 });
 
 fn field(parser: &mut Parser) -> Parsed<Comparison> {

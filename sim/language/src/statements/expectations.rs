@@ -118,7 +118,9 @@ const PERCENTILE: Custom<u32> = Custom {
 fn percentile(parser: &mut Parser) -> Parsed<u32> {
     let column = parser.column();
     let word = parser.peek_word().unwrap_or_default();
-    let number = word.strip_prefix('p').filter(|it| it.starts_with(|it: char| it.is_ascii_digit()));
+    let number = word
+        .strip_prefix('p')
+        .filter(|it| it.starts_with(|character: char| character.is_ascii_digit()));
     let share = match (word, number) {
         ("max", _) => MAX,
         ("median", _) => MAX / 2,

@@ -19,7 +19,7 @@ pub const HOST: Then<&[Parameter]> = Then(
         parameter("hostname", ValueType::Text, "its name"),
     ],
     |_, settings| {
-        let is_own = |it: Ipv4Addr| !it.is_loopback() && !it.is_unspecified();
+        let is_own = |address: Ipv4Addr| !address.is_loopback() && !address.is_unspecified();
         let mut addresses = settings.text("address").into_iter().flat_map(|it| it.split(','));
         match addresses.find(|it| !it.parse().is_ok_and(is_own)) {
             Some(wrong) => {

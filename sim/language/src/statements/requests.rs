@@ -209,8 +209,10 @@ const RANGE_END: Set<Word<Blob>> =
     Set("to", Word(KEY.0, NAME.1, |it| TEXT.text(&String::from_utf8_lossy(&it.0).into())));
 const PATH: Check<Word<String>> = Check(
     free("a path, such as /metrics"),
-    |it| {
-        it.starts_with('/') && !it.starts_with("/v3") && it.bytes().all(|it| it.is_ascii_graphic())
+    |path| {
+        path.starts_with('/')
+            && !path.starts_with("/v3")
+            && path.bytes().all(|byte| byte.is_ascii_graphic())
     },
     "`http` takes the path of a page, such as /metrics or /readyz; for /v3, use `option gateway`",
 );
@@ -245,9 +247,9 @@ const fn blob(what: &'static str) -> Word<Blob> {
 /// A request with the settings that all requests share, and its expected answers.
 pub const OPERATION: Custom<Operation> = Custom {
     parse: operation,
-    print: |it| {
-        let settings = Opt(VIA).print(&it.via) + &Opt(TIMEOUT).print(&it.timeout);
-        REQUEST.print(&it.request) + &settings + &ANSWERS.print(&it.expect)
+    print: |operation| {
+        let settings = Opt(VIA).print(&operation.via) + &Opt(TIMEOUT).print(&operation.timeout);
+        REQUEST.print(&operation.request) + &settings + &ANSWERS.print(&operation.expect)
     },
     words: ANSWERS.words,
 };
@@ -286,7 +288,8 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.
 fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
     let len = parser.rest().take_while(|it| **it != TokenKind::Semicolon).count();
-    let is_it = |it: &TokenKind| matches!(it, TokenKind::Setting { name, .. } if name == setting.0);
+    let is_it =
+        |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == setting.0);
     if !parser.rest().take(len).any(is_it) {
         return Ok(None);
     }
@@ -402,7 +405,8 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
         parser.would_take(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
         return Err(Failure::Mismatch);
     }
-    let is_whole = |it: &Request| !matches!(it, Request::Get { how, .. } if how.has("streamed"));
+    let is_whole =
+        |request: &Request| !matches!(request, Request::Get { how, .. } if how.has("streamed"));
     let request = Check(REQUEST, is_whole, "a transaction cannot stream a range").parse(parser)?;
     if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
 }

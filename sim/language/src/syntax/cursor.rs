@@ -164,7 +164,7 @@ impl Parser {
     /// Tries every alternative, and keeps the one that reads the most tokens, even if it fails.
     /// In a tie, a success is preferred to a specific error, and that to a mismatch.
     pub fn longest<T>(&mut self, alternatives: &[Parse<T>]) -> Parsed<T> {
-        let rank = |it: &Parsed<T>| (it.is_ok(), matches!(it, Err(Failure::At(..))));
+        let rank = |parsed: &Parsed<T>| (parsed.is_ok(), matches!(parsed, Err(Failure::At(..))));
         let start = self.cursor.rest.clone();
         let first_hint = self.cursor.hints.len();
         let mut best = Err(Failure::Mismatch);
@@ -204,13 +204,13 @@ impl Parser {
     /// Takes the setting with this name from among the next `len` tokens.
     pub fn take_setting(&mut self, wanted: &'static str, len: usize) -> Parsed<Token> {
         let is_it =
-            |it: &TokenKind| matches!(it, TokenKind::Setting { name, .. } if name == wanted);
+            |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == wanted);
         self.pull(wanted, len, Hint::Setting, &is_it)?.ok_or(Failure::Mismatch)
     }
 
     /// Takes this word from among the settings, if it is there.
     pub fn take_switch(&mut self, name: &'static str) -> Parsed<bool> {
-        let is_it = |it: &TokenKind| matches!(it, TokenKind::Word(word) if word == name);
+        let is_it = |token: &TokenKind| matches!(token, TokenKind::Word(word) if word == name);
         Ok(self.pull(name, self.settings_len(), Hint::Word, &is_it)?.is_some())
     }
 
@@ -264,9 +264,9 @@ impl Parser {
             };
             settings.0.push((name.to_owned(), value));
         }
-        for it in parameters {
-            let hint = if it.kind == ValueType::Switch { Hint::Word } else { Hint::Setting };
-            self.hint(0, hint(it.name));
+        for parameter in parameters {
+            let hint = if parameter.kind == ValueType::Switch { Hint::Word } else { Hint::Setting };
+            self.hint(0, hint(parameter.name));
         }
         match self.peek() {
             Some(TokenKind::Setting { .. }) => Err(Failure::Mismatch),

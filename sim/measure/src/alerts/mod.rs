@@ -197,9 +197,9 @@ pub fn promtool_rules() -> String {
         )
     };
     let failed = format!("{} / ({} > 0)", calls(&FAILURES.join("|")), calls(".*"));
-    let rule = |it: &Alert| {
-        let waits = format!("{}m", it.minutes);
-        json!({"alert": it.name, "expr": it.query, "for": waits, "labels": {"waits": waits}})
+    let rule = |alert: &Alert| {
+        let waits = format!("{}m", alert.minutes);
+        json!({"alert": alert.name, "expr": alert.query, "for": waits, "labels": {"waits": waits}})
     };
     let rules = [json!({"record": "failed_calls", "expr": failed})]
         .into_iter()

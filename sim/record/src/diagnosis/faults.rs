@@ -45,16 +45,17 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     // A crash does not precede itself.
     let own = super::signature::exit(history, finding)
         .map(|exit| (exit.at, FaultEvent::Ended(exit.member)));
-    let is_own = |it: &NemesisEvent| {
-        own.as_ref()
-            .is_some_and(|(at, fault_event)| it.at == *at && it.fault_events.contains(fault_event))
+    let is_own = |event: &NemesisEvent| {
+        own.as_ref().is_some_and(|(at, fault_event)| {
+            event.at == *at && event.fault_events.contains(fault_event)
+        })
     };
     // A script goes on at the instant of the answer that it has waited for.
     let [_, last] = super::loss::ends(history, finding);
     let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
-    let is_later = |it: &NemesisEvent| {
-        it.at > finding.at
-            || it.at == finding.at && answered.is_some_and(|op| op.completed == it.at)
+    let is_later = |event: &NemesisEvent| {
+        event.at > finding.at
+            || event.at == finding.at && answered.is_some_and(|op| op.completed == event.at)
     };
     let earlier = || history.nemesis_events.iter().filter(|it| !is_later(it) && !is_own(it));
     if let Some(causes) = run.is_shrunk.then(|| causes(run, finding, earlier())).flatten() {
@@ -63,8 +64,9 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     let faults: Vec<Struck<'_>> =
         earlier().filter_map(|it| struck(history, it, finding.at)).collect();
     let Some(latest) = faults.last() else {
-        let is_start =
-            |it: &NemesisEvent| matches!(it.fault_events.first(), Some(FaultEvent::Started(_)));
+        let is_start = |event: &NemesisEvent| {
+            matches!(event.fault_events.first(), Some(FaultEvent::Started(_)))
+        };
         let is_quiet = earlier().count() > 0 && earlier().all(is_start);
         let is_notable =
             is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;

@@ -49,11 +49,11 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         }
         _ => return None,
     };
-    let is_lost = |it: &&Operation| {
-        span.contains(&it.completed)
-            && it.id != later.id
-            && is_change(it)
-            && it.reply().is_some_and(|reply| reply.header.revision > kept)
+    let is_lost = |operation: &&Operation| {
+        span.contains(&operation.completed)
+            && operation.id != later.id
+            && is_change(operation)
+            && operation.reply().is_some_and(|reply| reply.header.revision > kept)
     };
     let lost = history.operations.iter().filter(is_lost).filter_map(Operation::reply);
     let revisions: Vec<i64> = lost.map(|reply| reply.header.revision).collect();

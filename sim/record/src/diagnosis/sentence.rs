@@ -61,7 +61,7 @@ fn template(run: &RunRecord, finding: &Finding) -> String {
 /// The highest revision before a finding, and the one that its last operation saw. The first
 /// operation is only one client's view: lost writes of others may have gone further.
 fn revisions(run: &RunRecord, finding: &Finding) -> [Option<i64>; 2] {
-    let seen = |it: Option<&Operation>| loss::revision(&run.history, it?, finding.at);
+    let seen = |operation: Option<&Operation>| loss::revision(&run.history, operation?, finding.at);
     let [from, to] = loss::ends(&run.history, finding).map(seen);
     [from.max(loss::lost_writes(&run.history, finding).map(|lost| lost.revision)), to]
 }

@@ -65,14 +65,16 @@ fn held(history: &History, finding: &Finding) -> Option<String> {
 
 /// The exit that a finding is about, if any.
 pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
-    let is_found = |it: &&ProcessExit| it.at == finding.at && finding.members.contains(&it.member);
+    let is_found =
+        |exit: &&ProcessExit| exit.at == finding.at && finding.members.contains(&exit.member);
     history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
 /// A message's plain words, tests and source files. Other names, numbers and folders differ between
 /// runs, builds or machines.
 fn shape(message: &str) -> String {
-    let words = message.split(|it: char| it.is_whitespace() || ",:;()[]\"".contains(it));
+    let words = message
+        .split(|character: char| character.is_whitespace() || ",:;()[]\"".contains(character));
     let plain = words.filter_map(|word| {
         if word.ends_with(".rs") {
             return word.rsplit('/').next();

@@ -45,7 +45,7 @@ fn event_at(history: &History, at: Time) -> String {
         return "a TCP connection timed out".to_owned();
     }
     let request = history.operations.iter().rfind(|it| it.invoked == at || it.completed == at);
-    request.map_or("a change of raft state".to_owned(), |it| {
-        format!("op {} ({})", it.id.0, words::cut(&words::call(&it.call), 40))
+    request.map_or("a change of raft state".to_owned(), |operation| {
+        format!("op {} ({})", operation.id.0, words::cut(&words::call(&operation.call), 40))
     })
 }

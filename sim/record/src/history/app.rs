@@ -230,11 +230,11 @@ impl App {
         let mut all = Vec::new();
         let mut open = BTreeMap::new();
         let app = self;
-        for it in &self.claims {
-            match &it.claim {
-                Claim::Acquire(holding) => _ = open.entry(holding).or_insert(it.latest),
+        for claimed in &self.claims {
+            match &claimed.claim {
+                Claim::Acquire(holding) => _ = open.entry(holding).or_insert(claimed.latest),
                 Claim::Release(holding) => {
-                    let tenure = |from| Tenure { from, until: it.earliest, app, holding };
+                    let tenure = |from| Tenure { from, until: claimed.earliest, app, holding };
                     all.extend(open.remove(holding).map(tenure));
                 }
                 Claim::Assertion(_) => {}
@@ -271,7 +271,7 @@ impl History {
 
     /// Whether the application on this host finished by itself at this time, which is not a fault.
     pub fn is_app_done(&self, host: MemberIndex, at: Time) -> bool {
-        let is_success = |it: &ProcessExit| (it.member, it.at, it.code) == (host, at, 0);
+        let is_success = |exit: &ProcessExit| (exit.member, exit.at, exit.code) == (host, at, 0);
         self.app_on(host).is_some() && self.own_exits().any(is_success)
     }
 

@@ -229,7 +229,8 @@ impl RunRecord {
         if finding.is_assertion() {
             return 1;
         }
-        let is_alike = |it: &&Finding| (&it.checker, &it.rule) == (&finding.checker, &finding.rule);
+        let is_alike =
+            |other: &&Finding| (&other.checker, &other.rule) == (&finding.checker, &finding.rule);
         let kept = self.findings.iter().chain(&self.expected).filter(is_alike).count();
         let reports = self.checks.iter().filter(|it| it.checker == finding.checker);
         kept as u64 + reports.filter_map(|it| it.omitted.get(&finding.rule)).sum::<u64>()

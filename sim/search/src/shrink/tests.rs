@@ -127,8 +127,9 @@ fn a_generated_scenario_can_lose_each_of_its_parts_at_once() {
     let candidates = Lines::of(&script, VOCABULARY, &BTreeSet::new()).without_parts();
     let parts = ["stop", "workload", "hash", "defragment", "pre-vote"];
     for gone in parts {
-        let lacks_only_it =
-            |it: &Lines| parts.iter().all(|part| it.text().contains(part) == (*part != gone));
+        let lacks_only_it = |candidate: &Lines| {
+            parts.iter().all(|part| candidate.text().contains(part) == (*part != gone))
+        };
         assert!(candidates.iter().any(lacks_only_it), "{gone}");
     }
 }

@@ -29,13 +29,14 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     };
     let earlier = &statements[..at];
     let unmet = statements[at];
-    let grants = |it: &&Statement| matches!(request(it), Some(Request::LeaseGrant { .. }));
+    let grants =
+        |statement: &&Statement| matches!(request(statement), Some(Request::LeaseGrant { .. }));
     let has_leases = earlier.iter().any(grants);
-    let is_needed = |it: &Statement| match it {
+    let is_needed = |statement: &Statement| match statement {
         // Leases expire meanwhile.
         Statement::Wait(_) | Statement::Run(_) if has_leases => true,
-        it if request(it).is_some_and(is_passing_read) => false,
-        it => depends_on(unmet, it),
+        _ if request(statement).is_some_and(is_passing_read) => false,
+        _ => depends_on(unmet, statement),
     };
     (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
 }
@@ -160,10 +161,10 @@ impl Unmet {
         let is_request = statement.as_ref().and_then(request).is_some();
         let mut requested =
             finding.operations.iter().map(|op| &record.history.operations[op.0 as usize]);
-        let is_wrong = requested.any(|it| {
-            let may_lag = matches!(&it.call, Call::Range(range) if range.serializable);
-            let may_lag = may_lag || matches!(it.call, Call::Watch(_));
-            is_request && !may_lag && matches!(it.outcome, Some(Outcome::Ok(_)))
+        let is_wrong = requested.any(|operation| {
+            let may_lag = matches!(&operation.call, Call::Range(range) if range.serializable);
+            let may_lag = may_lag || matches!(operation.call, Call::Watch(_));
+            is_request && !may_lag && matches!(operation.outcome, Some(Outcome::Ok(_)))
         });
         let mut deviations = record.execution.deviations.iter().filter(|_| is_request);
         let deviation =

@@ -115,12 +115,16 @@ impl Swarm {
 
     /// Whether a profile may stall within code that the servers do not have.
     fn lacks_code_of(&self, profile: &SwarmProfile) -> bool {
-        let lacks = |it: &Statement| matches!(it, Statement::Nemesis(it) if self.lacks_code(it));
+        let lacks = |statement: &Statement| match statement {
+            Statement::Nemesis(nemesis) => self.lacks_code(nemesis),
+            _ => false,
+        };
         let mut samples = (1..=16).map(|seed| Turn::alone(profile, seed).expand());
         self.has_sandboxed_etcd()
             && profile.template.needs().contains(&Capability::Stalls)
-            && samples.any(|it| {
-                it.nemeses.iter().any(|it| self.lacks_code(it)) || it.scripted().any(lacks)
+            && samples.any(|sample| {
+                sample.nemeses.iter().any(|nemesis| self.lacks_code(nemesis))
+                    || sample.scripted().any(lacks)
             })
     }
 
@@ -131,8 +135,8 @@ impl Swarm {
 
     fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
         let lacking = needs.into_iter().find(|need| !self.has(*need));
-        lacking.map_or(Ok(()), |it| {
-            Err(format!("this world cannot {}", self.capabilities.explain(it)))
+        lacking.map_or(Ok(()), |capability| {
+            Err(format!("this world cannot {}", self.capabilities.explain(capability)))
         })
     }
 
@@ -211,8 +215,11 @@ impl Swarm {
         let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
         let breaks_disks =
             needs.any(|it| matches!(it, Capability::DiskFaults | Capability::FullDisks));
-        let adds = |it: &Statement| {
-            matches!(it, Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. }))
+        let adds = |statement: &Statement| {
+            matches!(
+                statement,
+                Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. })
+            )
         };
         let grows = given.scripted().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");

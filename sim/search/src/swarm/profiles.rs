@@ -303,16 +303,16 @@ impl ProfileLines {
     /// Adds the lines of a part with less precedence. Its procedure comes first.
     pub(super) fn combine(&mut self, mut other: ProfileLines) {
         // A member has one set of sites, and a workload knows best where its races are.
-        self.nemeses.retain(|it| {
-            it.kind != "stall"
-                || it.settings.has("within")
-                || other.nemeses.iter().all(|it| it.kind != "stall")
+        self.nemeses.retain(|own| {
+            own.kind != "stall"
+                || own.settings.has("within")
+                || other.nemeses.iter().all(|theirs| theirs.kind != "stall")
         });
         other
             .nemeses
             .retain(|new| new.kind == "calls" || self.nemeses.iter().all(|it| it.kind != new.kind));
-        self.workloads.retain(|it| {
-            it.settings.has("prefix") || other.workloads.iter().all(|new| new.kind != it.kind)
+        self.workloads.retain(|own| {
+            own.settings.has("prefix") || other.workloads.iter().all(|new| new.kind != own.kind)
         });
         other.flags.into_iter().for_each(|flag| add_flag(&mut self.flags, flag));
         self.options.splice(..0, other.options);

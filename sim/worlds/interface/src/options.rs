@@ -416,8 +416,10 @@ impl Options {
             let implied = costs.into_iter().chain([("measure", Value::Switch)]);
             given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
         }
-        let draws_flags =
-            |it: &Statement| matches!(it, Statement::Nemesis(it) if it.kind == "reconfigure");
+        let draws_flags = |statement: &Statement| match statement {
+            Statement::Nemesis(nemesis) => nemesis.kind == "reconfigure",
+            _ => false,
+        };
         if script.statements().any(|(_, it)| draws_flags(it)) {
             given.0.push(("translate-flags".to_owned(), Value::Switch));
         }

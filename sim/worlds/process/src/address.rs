@@ -111,8 +111,9 @@ impl Addresses {
         let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
         let Ok(address) = address.parse::<SocketAddr>() else { return Ok(()) };
         let ip = address.ip().to_canonical();
-        let is_same = |it: &SocketAddr| {
-            it.port() == address.port() && (it.ip() == address.ip() || it.ip().is_unspecified())
+        let is_same = |other: &SocketAddr| {
+            other.port() == address.port()
+                && (other.ip() == address.ip() || other.ip().is_unspecified())
         };
         let is_own = (self.base..self.base + PORTS).contains(&address.port())
             || self.claimed.iter().any(is_same);

@@ -362,9 +362,9 @@ impl Host {
     pub fn logs(&self) -> Vec<(Incarnation, String)> {
         // A member that was never started has no log file.
         let mut bytes = std::fs::read(self.log_path()).unwrap_or_default();
-        let part = |it: &Incarnation| {
-            let own = bytes.split_off(bytes.len().min(it.log_start as usize));
-            (*it, String::from_utf8_lossy(&own).into_owned())
+        let part = |incarnation: &Incarnation| {
+            let own = bytes.split_off(bytes.len().min(incarnation.log_start as usize));
+            (*incarnation, String::from_utf8_lossy(&own).into_owned())
         };
         let mut logs: Vec<_> = self.incarnations.iter().rev().map(part).collect();
         logs.reverse();

@@ -161,7 +161,7 @@ fn failed(error: ServerError) -> WorldError {
 /// What a world with these servers can do, of what is needed. Relays and small disks change how
 /// members run, so a world has them only on demand.
 fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
-    let is_offered = |it: &&Capability| CAPABILITIES.contains(it);
+    let is_offered = |capability: &&Capability| CAPABILITIES.contains(capability);
     let mut capabilities =
         Capabilities::of(&needs.iter().filter(is_offered).copied().collect::<Vec<_>>());
     for (capability, reason) in [

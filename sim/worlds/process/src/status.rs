@@ -74,7 +74,7 @@ impl ProcessWorld {
         let probe = self.last_probe;
         self.clients.invoke(&mut self.sockets, probe, direct(member), &Call::Status, TIMEOUT);
         let is_answer =
-            |it: &WorldEvent| matches!(it, WorldEvent::Completed { op, .. } if *op == probe);
+            |event: &WorldEvent| matches!(event, WorldEvent::Completed { op, .. } if *op == probe);
         let at = loop {
             self.poll_clients(TIMEOUT);
             if let Some(at) = self.waiting.iter().rposition(is_answer) {

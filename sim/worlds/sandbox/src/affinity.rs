@@ -48,8 +48,9 @@ mod linux {
             let allowed = sched_getaffinity(None).ok()?;
             let current = sched_getcpu();
             let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-            let load =
-                |it: &usize| (taken.iter().filter(|other| *other == it).count(), *it != current);
+            let load = |processor: &usize| {
+                (taken.iter().filter(|other| *other == processor).count(), *processor != current)
+            };
             let processor =
                 (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)).min_by_key(load)?;
             let mut only = CpuSet::new();

@@ -196,7 +196,7 @@ impl Child {
     pub fn fork(&mut self) -> Option<Child> {
         let (its_input, input) = io::pipe().ok()?;
         let (output, its_output) = io::pipe().ok()?;
-        let path = |it: RawFd| path_of(it).ok()?.into_string().ok();
+        let path = |descriptor: RawFd| path_of(descriptor).ok()?.into_string().ok();
         let from = path(its_input.as_raw_fd())?;
         let to = path(its_output.as_raw_fd())?;
         let mut request = Batch::default();

@@ -181,18 +181,20 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
     let mut targets = vec![0];
     let mut has_switch = false;
     while let Some(target) = targets.pop() {
-        for it in from(target) {
+        for instruction in from(target) {
             use Mnemonic::{Call, Hlt, INVALID, Int3, Jmp, Ret, Ud2};
-            if reached.insert(it.ip(), it).is_some() {
+            if reached.insert(instruction.ip(), instruction).is_some() {
                 break;
-            } else if it.op0_kind() == OpKind::NearBranch64 {
-                targets.push(it.near_branch64());
+            } else if instruction.op0_kind() == OpKind::NearBranch64 {
+                targets.push(instruction.near_branch64());
             } else {
-                has_switch |= it.mnemonic() == Jmp;
+                has_switch |= instruction.mnemonic() == Jmp;
             }
             // Anything may follow a function that ends with a call, which then never returns.
-            let is_last_call = it.mnemonic() == Call && it.next_ip() == length;
-            if is_last_call || matches!(it.mnemonic(), Jmp | Ret | Ud2 | Int3 | Hlt | INVALID) {
+            let is_last_call = instruction.mnemonic() == Call && instruction.next_ip() == length;
+            if is_last_call
+                || matches!(instruction.mnemonic(), Jmp | Ret | Ud2 | Int3 | Hlt | INVALID)
+            {
                 break;
             }
         }

@@ -48,9 +48,9 @@ impl Symbols {
         // This section has no pointers.
         let numbers = file.section_by_name(".noptrdata").map(|it| it.index());
         let variables = file.symbols().filter(|it| it.size() == 8 && it.section_index() == numbers);
-        let variables = variables.filter_map(|it| {
-            let name = it.name().ok().filter(|name| is_etcds(name))?;
-            Some((short(name).to_owned(), it.address() + bias))
+        let variables = variables.filter_map(|symbol| {
+            let name = symbol.name().ok().filter(|name| is_etcds(name))?;
+            Some((short(name).to_owned(), symbol.address() + bias))
         });
         let variables = variables.collect();
         Some(Symbols { functions, variables, bias, end: bias + text.address() + text.size() })

@@ -179,7 +179,7 @@ impl Trial {
             member.post("/v3/cluster/member/add", &second.to_string()).contains("too many learner")
         });
         self.join(index, program);
-        let is_voter = |it: &Value| it["id"] == id && it["isLearner"] != true;
+        let is_voter = |listed: &Value| listed["id"] == id && listed["isLearner"] != true;
         self.change("promote", &json!({ "ID": id.to_string() }), |all| all.iter().any(is_voter));
         self.write(index);
     }
@@ -232,7 +232,8 @@ impl Trial {
         };
         signal(self, "-STOP");
         // A signal takes effect some time after it is sent. The only voter would stay its leader.
-        let has_no_leader = |it: &Member| it.get("/metrics").contains("\netcd_server_has_leader 0");
+        let has_no_leader =
+            |member: &Member| member.get("/metrics").contains("\netcd_server_has_leader 0");
         self.member(index).wait_until(has_no_leader);
         assert!(!put(self.member(index), "zzzz"), "{} wrote alone", NAMES[index]);
         signal(self, "-CONT");

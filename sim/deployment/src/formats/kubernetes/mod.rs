@@ -24,10 +24,10 @@ impl Reader<'_> {
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
         let has_controller = all.iter().any(|it| it.is("StatefulSet") || it.is("Deployment"));
-        for owner in all.iter().filter(|it| {
+        for owner in all.iter().filter(|object| {
             ["Pod", "StatefulSet", "Deployment", "ReplicationController"]
                 .iter()
-                .any(|kind| it.is(kind))
+                .any(|kind| object.is(kind))
         }) {
             let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
             let container =

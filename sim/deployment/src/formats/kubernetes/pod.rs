@@ -154,8 +154,8 @@ impl Pod<'_> {
             let mut volumes = claims.chain(items(&self.spec()["volumes"]));
             Some((
                 mount,
-                volumes.find(|it| {
-                    it["name"] == mount["name"] || it["metadata"]["name"] == mount["name"]
+                volumes.find(|volume| {
+                    volume["name"] == mount["name"] || volume["metadata"]["name"] == mount["name"]
                 })?,
             ))
         })

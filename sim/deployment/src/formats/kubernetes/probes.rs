@@ -114,8 +114,8 @@ fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
 /// A path with only the parameters that etcd reads. Others may be secret.
 fn path_of(written: &str) -> String {
     let (page, query) = written.split_once('?').unwrap_or((written, ""));
-    let known = query.split('&').filter(|it| {
-        ["exclude=", "serializable=", "verbose"].iter().any(|name| it.starts_with(name))
+    let known = query.split('&').filter(|parameter| {
+        ["exclude=", "serializable=", "verbose"].iter().any(|name| parameter.starts_with(name))
     });
     format!("/{}?{}", page.trim_start_matches('/'), Vec::from_iter(known).join("&"))
         .trim_end_matches('?')

@@ -95,9 +95,9 @@ pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
     let has_namespace = !listed(all, "NetworkNamespacePath").is_empty();
     let private = set_to(all, "PrivateNetwork", YES).filter(|_| !has_namespace);
     let mut families = listed(all, "RestrictAddressFamilies");
-    let allows_ip = |it: &&Directive| match it.value.strip_prefix('~') {
+    let allows_ip = |directive: &&Directive| match directive.value.strip_prefix('~') {
         Some(denied) => denied.matches("AF_INET").count() < 2,
-        None => it.value.contains("AF_INET"),
+        None => directive.value.contains("AF_INET"),
     };
     let is_allowed = families.iter().any(allows_ip);
     let directive = private.or(families.pop().filter(|_| !is_allowed))?;

@@ -217,7 +217,9 @@ fn answers_are_compared() {
 
 #[test]
 fn unknown_outcomes_retire_their_client() {
-    let unknown = |it: &detsim_record::Operation| matches!(it.outcome, Some(Outcome::Unknown(_)));
+    let unknown = |operation: &detsim_record::Operation| {
+        matches!(operation.outcome, Some(Outcome::Unknown(_)))
+    };
     let chaos = run_in(CHAOS, 5, &mut FakeWorld::new(5));
     assert!(chaos.history.operations.iter().any(unknown));
     for (index, operation) in chaos.history.operations.iter().enumerate() {

@@ -28,7 +28,8 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
             let mut seen = BTreeSet::new();
             let mut elements = elements(keyed)?;
             if !adds.is_empty() {
-                let is_repeated = |it: &String| adds.contains_key(&(key.as_str(), it.clone()));
+                let is_repeated =
+                    |element: &String| adds.contains_key(&(key.as_str(), element.clone()));
                 elements.retain(|it| !is_repeated(it) || seen.insert(it.clone()));
             }
             (keyed.read()?, Growth::Read(key.clone(), elements))

@@ -18,8 +18,9 @@ use crate::stop::Stop;
 /// How much of the response the expectations of an operation need. A later line may ask anything
 /// of a watch that stays open.
 pub fn detail(operation: &Operation) -> Detail {
-    let reads =
-        |it: &Answer| matches!(it, Answer::Field(_) | Answer::Metric(_) | Answer::NoMetric(_));
+    let reads = |answer: &Answer| {
+        matches!(answer, Answer::Field(_) | Answer::Metric(_) | Answer::NoMetric(_))
+    };
     let stays_open = matches!(operation.request, Request::Watch { end: WatchEnd::Named(_), .. });
     if stays_open || operation.expect.iter().any(reads) { Detail::Content } else { Detail::Code }
 }
@@ -40,8 +41,8 @@ pub fn require(
     let is_watch =
         |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
     // A broken watch has fields too, but it must not pass for a quiet one.
-    let may_fail = operation.expect.iter().any(|it| {
-        matches!(it, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
+    let may_fail = operation.expect.iter().any(|answer| {
+        matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
     });
     let compared = match (answer, outcome, op.filter(is_watch)) {
         (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),

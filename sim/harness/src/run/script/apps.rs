@@ -40,7 +40,7 @@ pub fn add_app(
         let command = settings.text("cmd").unwrap_or_default();
         let mut callees = runner.cluster.apps();
         let is_named =
-            |it: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[it].name));
+            |member: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[member].name));
         callees.retain(|it| *it != host && is_named(*it));
         runner.history.apps[index].callees.extend(callees);
     }

@@ -60,7 +60,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     for cluster in &clusters {
         let leads = await_agreement(runner, cluster, until)?;
         // A removal that timed out may have been committed after the last list of members.
-        let is_unsure = |it: &Member| it.is_stray() && it.is_in_configuration();
+        let is_unsure = |member: &Member| member.is_stray() && member.is_in_configuration();
         runner.cluster.is_config_doubtful |=
             leads && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
         if leads && runner.cluster.is_config_doubtful {
@@ -84,8 +84,9 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
         }
     }
     // Members that were removed in the meantime, or have failed to join, need not recover.
-    let has_failed_to_join = |it: &Member| !it.disk.is_initialized && it.restart == Restart::ByHeal;
-    let stays = |it: &Member| it.is_voter() && !has_failed_to_join(it);
+    let has_failed_to_join =
+        |member: &Member| !member.disk.is_initialized && member.restart == Restart::ByHeal;
+    let stays = |member: &Member| member.is_voter() && !has_failed_to_join(member);
     runner.history.survivors.retain(|member| stays(&runner.cluster[*member]));
     run_past_deadline(runner, &clusters)?;
     settle(runner)?;
@@ -173,7 +174,7 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
 
 /// Says which voter the probes cannot reach because of a fault, if there is one.
 fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
-    let blocks = |it: ActiveFault| matches!(it.kind, FaultKind::Cut | FaultKind::Certificate);
+    let blocks = |fault: ActiveFault| matches!(fault.kind, FaultKind::Cut | FaultKind::Certificate);
     let blocked = runner.cluster.faults.links(blocks).filter_map(|link| match link {
         (End::Clients, End::Member(it)) | (End::Member(it), End::Clients) => Some(it),
         _ => None,
@@ -284,9 +285,9 @@ pub fn survivors_of(
     let generation =
         cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
     let restored = generation.checked_sub(1).map(|at| &runner.history.restored[at]);
-    let absent = restored.map_or(0, |it| {
-        let founders = it.entered.iter().take(it.founders as usize);
-        it.founders as usize - founders.filter(|it| cluster.contains(&it.0)).count()
+    let absent = restored.map_or(0, |restored| {
+        let founders = restored.entered.iter().take(restored.founders as usize);
+        restored.founders as usize - founders.filter(|founder| cluster.contains(&founder.0)).count()
     });
     if talking.len() > (voters.len() + absent) / 2 {
         return Ok(talking);
@@ -459,8 +460,8 @@ fn compare_statuses(
 
 /// The members of a cluster that must apply its entries.
 fn applying(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
-    let must = |it: &MemberIndex| {
-        runner.cluster.is_awake(*it) && runner.cluster[*it].is_in_configuration()
+    let must = |member: &MemberIndex| {
+        runner.cluster.is_awake(*member) && runner.cluster[*member].is_in_configuration()
     };
     cluster.iter().copied().filter(must).collect()
 }

@@ -140,7 +140,7 @@ impl Interpreter {
 
     /// Keeps an `at` line or a nemesis for the next `run`.
     fn schedule(&mut self, statement: Statement) {
-        let is_at = |it: &Statement| matches!(it, Statement::At(..));
+        let is_at = |statement: &Statement| matches!(statement, Statement::At(..));
         let place = self.scheduled.partition_point(|it| is_at(it) || !is_at(&statement));
         self.scheduled.insert(place, statement);
     }

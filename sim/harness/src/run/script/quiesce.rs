@@ -74,7 +74,7 @@ pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
 
 /// Ends a script that has run to its end, waiting for what its checkers need.
 pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
-    let is_last = |it: &QuietPeriod| Some(it.healed) == runner.history.healed;
+    let is_last = |period: &QuietPeriod| Some(period.healed) == runner.history.healed;
     if runner.history.quiet_periods.last().is_some_and(is_last) {
         read_after_loss(runner, policy)?;
         return await_expiries(runner, policy);

@@ -550,8 +550,11 @@ impl Traffic {
     /// its rate, and those that the rate asked for from a time on.
     pub fn turns(&self, since: Time) -> impl Iterator<Item = (&str, (u64, u64))> {
         let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
-        unmeasured.map(move |it| {
-            (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns), since))
+        unmeasured.map(move |workload| {
+            (
+                workload.kind.as_str(),
+                Turns::sum(workload.slots.iter().map(|slot| &slot.turns), since),
+            )
         })
     }
 

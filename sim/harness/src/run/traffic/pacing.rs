@@ -82,9 +82,9 @@ impl Turns {
 
     /// How many requests these clients have made, and how many their rates asked for since a time.
     pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone, since: Time) -> (u64, u64) {
-        let thousandths = |it: &Turns| {
-            let (began, mean) = it.pace?;
-            (it.ended?.since(began.max(since)).as_nanos() * 1_000).checked_div(mean.as_nanos())
+        let thousandths = |turns: &Turns| {
+            let (began, mean) = turns.pace?;
+            (turns.ended?.since(began.max(since)).as_nanos() * 1_000).checked_div(mean.as_nanos())
         };
         (
             all.clone().map(|it| it.made).sum(),

@@ -330,7 +330,7 @@ impl Workload for Mixed {
 
     fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
         for slow in 0..self.slots.len() {
-            let is_free = |it: &Slot| !it.is_busy && !it.has_doubts && it.again.is_none();
+            let is_free = |slot: &Slot| !slot.is_busy && !slot.has_doubts && slot.again.is_none();
             let Some(free) = self.slots.iter().position(is_free) else { return };
             let Some((_, held)) = self.slots[slow].unopposed.take_if(|it| it.0 == member) else {
                 continue;

@@ -290,10 +290,10 @@ impl<M, T> Kernel<M, T> {
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
         let [socket, peer] = self.network.connections.owned(id);
         let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
-        let flows = |it: &Socket<M>| {
-            it.state == TcpState::Established
-                && it.stalled_since.is_none()
-                && it.last_arrival < self.now + timeout_ns
+        let flows = |socket: &Socket<M>| {
+            socket.state == TcpState::Established
+                && socket.stalled_since.is_none()
+                && socket.last_arrival < self.now + timeout_ns
         };
         socket.state == TcpState::SynSent || flows(socket) && flows(peer)
     }

@@ -44,8 +44,9 @@ impl Lines {
 
     /// The flags of the cluster.
     pub fn flags(&self) -> Vec<Position> {
-        let is_flag =
-            |it: &Position| self.lines[it.0][0] == "cluster" && self.word(*it).contains('=');
+        let is_flag = |position: &Position| {
+            self.lines[position.0][0] == "cluster" && self.word(*position).contains('=')
+        };
         self.words().into_iter().filter(is_flag).collect()
     }
 }

@@ -160,13 +160,13 @@ fn implies(one: &Habit, other: &Habit) -> bool {
 /// application's own name. They end before the first segment with another application's name, or
 /// with a number as in addresses, lease IDs and counters. A segment such as `v1` has none.
 fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
-    let is_separator = |it: char| !it.is_ascii_alphanumeric();
+    let is_separator = |character: char| !character.is_ascii_alphanumeric();
     let mut stems = vec![None];
     let mut stem = String::new();
     for segment in String::from_utf8_lossy(key).split_inclusive('/') {
         for piece in segment.split_inclusive(is_separator) {
             let word = piece.trim_end_matches(is_separator);
-            let is_number = word.starts_with(|it: char| it.is_ascii_digit())
+            let is_number = word.starts_with(|character: char| character.is_ascii_digit())
                 || word.matches(char::is_numeric).count() > 2;
             if word == own {
                 stem += &piece.replacen(word, OWN_NAME, 1);
@@ -187,7 +187,7 @@ fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
 /// A clause that follows "without faults,".
 impl fmt::Display for Baseline {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = |it: &Duration| words::duration(it.as_nanos() as u64);
+        let time = |duration: &Duration| words::duration(duration.as_nanos() as u64);
         let mut what = Vec::from_iter((!self.users.is_empty()).then(|| "log in".to_owned()));
         what.extend(self.ttl.iter().map(|it| format!("get a TTL of {} s", it.as_secs())));
         what.extend(

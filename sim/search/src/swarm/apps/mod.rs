@@ -39,10 +39,13 @@ type Applies = fn(&Baseline) -> bool;
 const ALWAYS: Applies = |_| true;
 const CALLS: Applies =
     |it| !it.lifetimes.is_empty() || it.habits.keys().any(|it| it.0 != Activity::Watching);
-const WRITES: Applies = |it| {
-    it.calls.contains("write")
-        && (!it.lifetimes.is_empty()
-            || it.habits.keys().any(|it| matches!(it.0, Activity::Calling | Activity::Writing)))
+const WRITES: Applies = |baseline| {
+    baseline.calls.contains("write")
+        && (!baseline.lifetimes.is_empty()
+            || baseline
+                .habits
+                .keys()
+                .any(|habit| matches!(habit.0, Activity::Calling | Activity::Writing)))
 };
 /// A program that ends by itself may not be meant to run twice.
 const IS_SERVICE: Applies = |it| it.lifetimes.is_empty();
@@ -165,14 +168,17 @@ impl AppSwarm<'_> {
         }
         let every = Value::Span(pace / 50, pace);
         let outage = Value::Span(PACE / 2, ttl + 2 * PACE);
-        lines.extend(nemeses.iter().map(|it| {
-            format!("nemesis {} every={every}", it.replace("OUTAGE", &outage.to_string()))
+        lines.extend(nemeses.iter().map(|nemesis| {
+            format!("nemesis {} every={every}", nemesis.replace("OUTAGE", &outage.to_string()))
         }));
         lines.extend(given.nemeses.iter().map(|it| Statement::Nemesis(it.clone()).to_string()));
         lines.extend([Statement::Run(phase).to_string(), "heal".to_owned()]);
         // These statements would end the applications before they have recovered.
-        let is_last = |it: &Statement| {
-            matches!(it, Statement::Settle | Statement::Converge { .. } | Statement::Check { .. })
+        let is_last = |statement: &Statement| {
+            matches!(
+                statement,
+                Statement::Settle | Statement::Converge { .. } | Statement::Check { .. }
+            )
         };
         let (acts, last) =
             given.acts.split_at(given.acts.iter().position(is_last).unwrap_or(given.acts.len()));
@@ -190,7 +196,7 @@ impl AppSwarm<'_> {
         (seed, more): (u64, usize),
         stream: &mut Stream,
     ) -> Vec<&'static str> {
-        let is_allowed = |it: &&str| match kind(it) {
+        let is_allowed = |nemesis: &&str| match kind(nemesis) {
             RESTORE => self.profile.restores,
             "stale-member" | "leaderless-member" if given.members.len() < 3 => false,
             kind => !given.without.contains(&kind),

@@ -60,8 +60,8 @@ pub fn register(sim: &mut Sim, cluster: &Cluster) {
 fn the_calls_of_clients_are_a_history_that_holds_under_faults() {
     for seed in 1..=2 {
         let history = Test::new(CHAOS).run_seed(seed, register).unwrap().history;
-        let is_acknowledged_put = |it: &&Operation| {
-            matches!((&it.call, &it.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
+        let is_acknowledged_put = |operation: &&Operation| {
+            matches!((&operation.call, &operation.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
         };
         let puts = history.operations.iter().filter(is_acknowledged_put).count();
         assert!(puts > 20, "seed {seed}: {puts} puts");

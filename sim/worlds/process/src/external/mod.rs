@@ -381,8 +381,8 @@ impl World for ExternalWorld {
 
     fn conclude(&mut self, history: &mut History) {
         // Replies name all other revisions. A lease deletes its keys without one.
-        let is_unknown = |it: &detsim_record::Operation| {
-            !matches!(it.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+        let is_unknown = |operation: &detsim_record::Operation| {
+            !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
         };
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
         let gap = (needs_watch && self.observer.is_some()).then(|| self.catch_up().err()).flatten();

@@ -106,8 +106,8 @@ mod tests {
             Call::Txn(Box::new(Txn { success: vec![TxnOp::Txn(inner)], ..Txn::default() }));
         assert!(fields::of_call(&mut call, &mut |it| namespace.outward(it)));
         let mut keys = Vec::new();
-        fields::of_call(&mut call, &mut |it| {
-            if let Field::Key(key) | Field::End(key) = it {
+        fields::of_call(&mut call, &mut |field| {
+            if let Field::Key(key) | Field::End(key) = field {
                 keys.push(key.clone());
             }
         });

@@ -175,17 +175,19 @@ impl ApiServer {
                 self.ask(
                     "/etcdserverpb.KV/RangeStream",
                     &pods(),
-                    |it: pb::RangeStreamResponse| {
-                        found += it.range_response.map_or(0, |chunk| chunk.kvs.len());
+                    |response: pb::RangeStreamResponse| {
+                        found += response.range_response.map_or(0, |chunk| chunk.kvs.len());
                     },
                 )?;
             }
             Phase::ListWhole => {
-                self.ask(RANGE, &pods(), |it: pb::RangeResponse| found = it.kvs.len())?
+                self.ask(RANGE, &pods(), |response: pb::RangeResponse| found = response.kvs.len())?
             }
             Phase::Count => {
                 let request = pb::RangeRequest { count_only: true, ..pods() };
-                self.ask(RANGE, &request, |it: pb::RangeResponse| found = it.count as usize)?;
+                self.ask(RANGE, &request, |response: pb::RangeResponse| {
+                    found = response.count as usize
+                })?;
             }
             Phase::CatchUp => {
                 self.watch("pods", 1);
@@ -202,7 +204,7 @@ impl ApiServer {
             Phase::Save => {
                 let request = pb::SnapshotRequest {};
                 let mut left = u64::MAX;
-                let note = |it: pb::SnapshotResponse| left = it.remaining_bytes;
+                let note = |response: pb::SnapshotResponse| left = response.remaining_bytes;
                 self.ask("/etcdserverpb.Maintenance/Snapshot", &request, note)?;
                 expect("bytes of the snapshot are left", left, 0)
             }

@@ -139,9 +139,12 @@ impl Code {
         let mut is_step = true;
         let mut is_unlocked = false;
         let mut skip = None;
-        for it in body.iter().filter(|it| it.mnemonic() != Mnemonic::Int3) {
-            let begins = block.filter(|_| !targets.contains(&it.ip())).unwrap_or(it.ip());
-            if let Some((file, number)) = source(it.ip()) {
+        for instruction in
+            body.iter().filter(|instruction| instruction.mnemonic() != Mnemonic::Int3)
+        {
+            let begins =
+                block.filter(|_| !targets.contains(&instruction.ip())).unwrap_or(instruction.ip());
+            if let Some((file, number)) = source(instruction.ip()) {
                 let line = lines.entry((number, file)).or_insert_with(|| {
                     let function = self.functions.len();
                     let file = Arc::clone(file);
@@ -151,24 +154,28 @@ impl Code {
                 self.blocks.push((begins, *line));
                 last_line = Some(*line);
             }
-            line_at.extend(last_line.map(|line| (it.ip(), line)));
-            function.steps.extend(is_step.then_some(it.ip()));
-            function.unlocks.extend(is_unlocked.then_some(it.ip()));
-            is_step = it.mnemonic() == Mnemonic::Call;
-            let ends = is_step || matches!(it.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
-            block = (!ends && target(it).is_none()).then_some(begins);
-            let callee = target(it).filter(|_| is_step).and_then(|it| symbols.name(it + 1));
+            line_at.extend(last_line.map(|line| (instruction.ip(), line)));
+            function.steps.extend(is_step.then_some(instruction.ip()));
+            function.unlocks.extend(is_unlocked.then_some(instruction.ip()));
+            is_step = instruction.mnemonic() == Mnemonic::Call;
+            let ends = is_step || matches!(instruction.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
+            block = (!ends && target(instruction).is_none()).then_some(begins);
+            let callee = target(instruction)
+                .filter(|_| is_step)
+                .and_then(|address| symbols.name(address + 1));
             let callee = callee.unwrap_or_default();
             // An inlined `Unlock` skips this call unless somebody waits.
             let is_slow_path = callee.ends_with("nlockSlow");
             function.unlocks.extend(skip.filter(|_| is_slow_path));
             is_unlocked = is_slow_path || callee.ends_with("Unlock");
-            skip = target(it).filter(|_| !ends).or(skip);
+            skip = target(instruction).filter(|_| !ends).or(skip);
             // Allocations and log fields are most of all calls, and touch nothing that is shared.
             is_step &= !callee.starts_with("go.uber.org/")
                 && (!callee.starts_with("runtime.")
-                    || ["chan", "select", "map", "newproc"].iter().any(|it| callee.contains(it)));
-            hash(it, callee, &mut hasher);
+                    || ["chan", "select", "map", "newproc"]
+                        .iter()
+                        .any(|part| callee.contains(part)));
+            hash(instruction, callee, &mut hasher);
         }
         self.outcomes.extend(outcomes(body, &line_at));
         let sites = BTreeSet::from_iter(function.steps.iter().chain(&function.unlocks));
@@ -262,7 +269,7 @@ fn file_names<'a>(all: &[(Spans<&'a str>, pclntab::Function<'_>)]) -> BTreeMap<&
     let mut packages = BTreeMap::new();
     for (files, pclntab::Function { name, .. }) in all {
         // A closure is named after the function into which it was inlined.
-        let is_closure = name.ends_with(|it: char| it.is_ascii_digit());
+        let is_closure = name.ends_with(|character: char| character.is_ascii_digit());
         if let Some((directory, _)) = files[0].1.rsplit_once('/').filter(|_| !is_closure)
             && let Some((_, own)) = short(name).split_once('.')
         {

@@ -359,8 +359,8 @@ impl Process {
     /// Sends the program SIGQUIT, and returns what it then writes to standard error. It runs alone,
     /// and none of its calls is performed. It must get no event afterwards.
     pub fn quit(&mut self, kernel: &Kernel) -> String {
-        let is_end = |it: &Call| {
-            matches!(it, Call::Exit { .. } | Call::Unsupported { .. } | Call::Spins { .. })
+        let is_end = |call: &Call| {
+            matches!(call, Call::Exit { .. } | Call::Unsupported { .. } | Call::Spins { .. })
         };
         let clocks = kernel.clocks(self.host);
         let mut printed = Vec::new();

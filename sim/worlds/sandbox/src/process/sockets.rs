@@ -101,7 +101,10 @@ impl Process {
 
     pub(super) fn bind(&mut self, kernel: &mut Kernel, thread: u32, at: Address) {
         // No socket has the number 0. The guest knows best which of its own sockets conflict.
-        let is_own = |it: &Socket| matches!(it, Socket::Listener(it) if it.port() == at.port);
+        let is_own = |socket: &Socket| match socket {
+            Socket::Listener(listener) => listener.port() == at.port,
+            _ => false,
+        };
         let is_free = self.sockets.open.values().any(is_own) || self.claim(kernel, 0, at, "");
         kernel.stop_listening(self.host, 0);
         let reply = Reply { errno: if is_free { 0 } else { EADDRINUSE.0 }, ..Reply::default() };

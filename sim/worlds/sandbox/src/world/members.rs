@@ -159,7 +159,7 @@ impl Hosts for SandboxWorld {
             return status;
         };
         let seen = monitor.seen;
-        let leads = |it: &Member| it.identity == Some(seen.leader);
+        let leads = |member: &Member| member.identity == Some(seen.leader);
         let leader = self.members.index_where(|it| leads(it) && it.running.is_some());
         MemberStatus {
             running: true,
@@ -177,7 +177,8 @@ impl Hosts for SandboxWorld {
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         let text = &self.testbed.with_scheme(text);
         // Only a text that JSON escapes can hide in a line.
-        let is_plain = !text.contains(|it: char| it.is_control() || "\"\\<>&".contains(it));
+        let is_plain = !text
+            .contains(|character: char| character.is_control() || "\"\\<>&".contains(character));
         let has =
             |line: &str| if is_plain { line.contains(text) } else { log::contains(line, text) };
         self.members[member].log.lines.of_last_process().map(String::as_str).any(has)
@@ -216,7 +217,8 @@ impl SandboxWorld {
         let is_go = symbols.functions.iter().any(|(_, name)| name == "runtime.main");
         // This one releases a goroutine's status, for which another thread may spin without a call.
         // So no thread must be made to wait at its entry.
-        let is_counted = |it: &&(u64, String)| is_go && it.1 != "runtime.casfrom_Gscanstatus";
+        let is_counted =
+            |function: &&(u64, String)| is_go && function.1 != "runtime.casfrom_Gscanstatus";
         let nanos = |time: Duration| time.as_nanos() as u64;
         Some(Processor {
             cores: self.members[member].cores.unwrap_or(CORES),

@@ -105,12 +105,14 @@ impl SandboxWorld {
             let urls = launch.flag(flag).unwrap_or_default().split(',');
             urls.map(|url| url.trim().replace("//0.0.0.0:", &own)).collect::<Vec<String>>()
         };
-        let local =
-            |url: &str| address(url).parse().ok().filter(|it: &SocketAddrV4| it.ip().is_loopback());
+        let local = |url: &str| {
+            address(url).parse().ok().filter(|address: &SocketAddrV4| address.ip().is_loopback())
+        };
         let listening = urls("listen-client-urls");
         let url = listening.iter().find(|it| local(it).is_none()).unwrap_or(&listening[0]);
-        let is_alike =
-            |it: &String| it.starts_with("https:") && local(it).is_some() == local(url).is_some();
+        let is_alike = |other: &String| {
+            other.starts_with("https:") && local(other).is_some() == local(url).is_some()
+        };
         let named = urls("advertise-client-urls").into_iter().find(is_alike).unwrap_or(url.clone());
         let address =
             local(url).map_or_else(|| address(url), |it| on_loopback(it, host_of(member)));

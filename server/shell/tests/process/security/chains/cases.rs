@@ -138,18 +138,18 @@ const EXTENSIONS: &[Variation] = &[
     ("an extension twice", "--x", |it| it.extensions.extend(vec![(ONE, false, der(5, [])); 2])),
     ("key identifier", "+++", |it| it.set(KEY_ID, der(4, "own"))),
     ("critical key identifier", "--x", |it| it.set_critical(KEY_ID, der(4, "own"))),
-    ("wrong issuer's key identifier and serial", "+++", |it| {
+    ("wrong issuer's key identifier and serial", "+++", |link| {
         let parts = [der(0x80, "other"), der(0xa1, general("dir:a")), der(0x82, [9])];
-        it.set(ISSUER_KEY_ID, sequence(&parts));
+        link.set(ISSUER_KEY_ID, sequence(&parts));
     }),
     ("critical issuer's key identifier", "--x", |it| it.set_critical(ISSUER_KEY_ID, names(&[]))),
-    ("critical CRL distribution point", "+++", |it| {
+    ("critical CRL distribution point", "+++", |link| {
         let point = der(0xa0, der(0xa0, general("uri:file:///list")));
-        it.set_critical("2.5.29.31", sequence(&[sequence(&[point])]));
+        link.set_critical("2.5.29.31", sequence(&[sequence(&[point])]));
     }),
-    ("critical authorityInfoAccess", "--x", |it| {
+    ("critical authorityInfoAccess", "--x", |link| {
         let access = sequence(&[oid("1.3.6.1.5.5.7.48.2"), general("uri:file:///issuer")]);
-        it.set_critical("1.3.6.1.5.5.7.1.1", sequence(&[access]));
+        link.set_critical("1.3.6.1.5.5.7.1.1", sequence(&[access]));
     }),
     ("critical names", "+++", |it| it.set_critical(NAMES, names(&["ip:127.0.0.1", "dir:a"]))),
     ("critical otherName alone", "---", |it| it.set_critical(NAMES, names(&["other:1.3.9"]))),
@@ -163,14 +163,14 @@ const EXTENSIONS: &[Variation] = &[
     ("permits loopback", "+++", |it| constrain(it, &["ip:127.0.0.0/255.0.0.0"], &[])),
     ("permits another network", "+--", |it| constrain(it, &["ip:10.0.0.0/255.0.0.0"], &[])),
     ("permits a domain", "+++", |it| constrain(it, &["dns:a.test"], &[])),
-    ("excludes what it permits", "+--", |it| {
-        constrain(it, &["ip:127.0.0.0/255.0.0.0"], &["ip:127.0.0.1/255.255.255.255"]);
+    ("excludes what it permits", "+--", |link| {
+        constrain(link, &["ip:127.0.0.0/255.0.0.0"], &["ip:127.0.0.1/255.255.255.255"]);
     }),
     ("critical constraint on subjects", "---", |it| constrain(it, &["dir:a"], &[])),
     ("constraint on subjects", "+++", |it| it.set(NAME_CONSTRAINTS, subtrees(&["dir:a"], &[]))),
     ("empty name constraints", "--x", |it| constrain(it, &[], &[])),
-    ("constraint with a gap in its mask", "--x", |it| {
-        constrain(it, &[], &["ip:9.0.0.0/255.0.1.0"])
+    ("constraint with a gap in its mask", "--x", |link| {
+        constrain(link, &[], &["ip:9.0.0.0/255.0.1.0"])
     }),
     ("constraint with an empty label", "--x", |it| constrain(it, &[], &["dns:a..test"])),
     ("constraint on URIs by address", "--x", |it| constrain(it, &[], &["uri:10.0.0.1"])),
@@ -209,26 +209,26 @@ const SHAPES: &[Shape] = &[
     ("the root presented, not trusted", '-', |it| it.presented.append(&mut it.trusted)),
     ("reversed and repeated", '+', |it| it.presented = vec![0, 2, 1, 1, 0]),
     ("leaf named as its issuer", '+', |it| it.links[0].subject = it.links[1].subject.clone()),
-    ("intermediate named as its issuer", '+', |it| {
-        it.links[1].subject = it.links[2].subject.clone()
+    ("intermediate named as its issuer", '+', |chain| {
+        chain.links[1].subject = chain.links[2].subject.clone()
     }),
     ("empty subject", '+', |it| it.links[0].subject = distinguished(&[])),
-    ("issuer in another string type", '-', |it| {
-        it.links[0].issuer_name = Some(distinguished(&[der(19, &it.links[1].name)]));
+    ("issuer in another string type", '-', |chain| {
+        chain.links[0].issuer_name = Some(distinguished(&[der(19, &chain.links[1].name)]));
     }),
     ("a root's namesake first", '+', |it| trust_twin(it, |twin| twin.key = Key::fresh())),
     ("an expired root first", '+', |it| trust_twin(it, |twin| twin.years = [2001, 2002])),
     ("a constrained root first", '+', |it| trust_twin(it, |twin| usages(twin, &[ONE]))),
-    ("an intermediate's namesake first", '+', |it| {
-        present_twin(it, |twin| twin.key = Key::fresh())
+    ("an intermediate's namesake first", '+', |chain| {
+        present_twin(chain, |twin| twin.key = Key::fresh())
     }),
     ("an expired intermediate first", '+', |it| present_twin(it, |twin| twin.years = [2001, 2002])),
     ("a constrained intermediate first", '+', |it| present_twin(it, |twin| usages(twin, &[ONE]))),
     ("a self-signed intermediate first", '+', |it| present_twin(it, |twin| twin.issuer = 1)),
     ("a malformed one besides", '-', |it| present_twin(it, |twin| twin.serial = vec![0x80])),
-    ("CAs that sign each other", '-', |it| {
-        it.links[2].issuer = 1;
-        (it.presented, it.trusted) = (vec![0, 1, 2], Vec::new());
+    ("CAs that sign each other", '-', |chain| {
+        chain.links[2].issuer = 1;
+        (chain.presented, chain.trusted) = (vec![0, 1, 2], Vec::new());
     }),
 ];
 

@@ -161,8 +161,9 @@ impl<'a> Run<'a> {
 
     /// The method of this name, a random one of this service, or any one if the name is empty.
     fn method(&mut self, name: &str) -> MethodDescriptor {
-        let is_meant =
-            |it: &&MethodDescriptor| [it.name(), it.parent_service().name(), ""].contains(&name);
+        let is_meant = |method: &&MethodDescriptor| {
+            [method.name(), method.parent_service().name(), ""].contains(&name)
+        };
         self.random.pick(&self.methods.iter().filter(is_meant).collect::<Vec<_>>()).clone()
     }
 

@@ -172,8 +172,9 @@ impl Store {
     /// The changes that a watch must get, from a revision on.
     fn watched<'a>(&'a self, request: &'a Value, from: i64) -> impl Iterator<Item = &'a Change> {
         let key = text(&request["Key"]);
-        let matches =
-            move |it: &str| it == key || request["WithPrefix"] == true && it.starts_with(key);
+        let matches = move |candidate: &str| {
+            candidate == key || request["WithPrefix"] == true && candidate.starts_with(key)
+        };
         self.changes.iter().filter(move |change| change.revision >= from && matches(&change.key))
     }
 }

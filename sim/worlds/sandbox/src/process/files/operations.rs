@@ -353,11 +353,13 @@ impl Files {
         } else if change.permissions.is_some() && status.kind() == S_IFLNK {
             return Err(EOPNOTSUPP.into());
         }
-        self.tree.disk.with_attributes(status.inode, |it| {
-            it.mode = Some(change.permissions.map_or(status.mode, |it| status.kind() | it));
-            it.owner = Some(owner);
-            it.accessed = change.accessed.unwrap_or(it.accessed);
-            it.modified = change.modified.unwrap_or(it.modified);
+        self.tree.disk.with_attributes(status.inode, |attributes| {
+            attributes.mode = Some(
+                change.permissions.map_or(status.mode, |permissions| status.kind() | permissions),
+            );
+            attributes.owner = Some(owner);
+            attributes.accessed = change.accessed.unwrap_or(attributes.accessed);
+            attributes.modified = change.modified.unwrap_or(attributes.modified);
         });
         Ok(())
     }

@@ -209,7 +209,7 @@ impl Tree {
 
     /// Whether an input is a Python module, or has one at most so many levels below it.
     fn has_module(&self, input: &str, depth: u32) -> bool {
-        let below = |it: &String| self.has_module(&format!("{input}/{it}"), depth - 1);
+        let below = |name: &String| self.has_module(&format!("{input}/{name}"), depth - 1);
         let is_package = || {
             depth > 0
                 && !split(input).1.contains(['.', '-'])

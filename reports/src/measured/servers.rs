@@ -326,7 +326,8 @@ mod tests {
 
     #[test]
     fn the_page_opens_with_the_servers_side_by_side_and_exports_have_every_round() {
-        let (report, page) = (report(8), report(8).page("detsim"));
+        let report = report(8);
+        let page = report.page("detsim");
         assert!(page.find("230.0 ±17% (× 0.22)").unwrap() < page.find("<svg").unwrap());
         assert!(page.matches("<polyline").count() == 2 && !page.contains("<other>"));
         assert_eq!(report.csv().lines().count(), 17);

@@ -179,12 +179,14 @@ impl Figure {
                         width=(bar.right - bar.left) height=(BOX) {}
                 }
                 @for pair in self.path.windows(2) {
-                    @let ((x1, y1), (x2, y2)) = (self.point(pair[0]), self.point(pair[1]));
+                    @let (x1, y1) = self.point(pair[0]);
+                    @let (x2, y2) = self.point(pair[1]);
                     line class=(class(pair[1], &self.bars[&pair[1]]))
                         x1=(x1) y1=(y1) x2=(x2) y2=(y2) {}
                 }
                 @for (op, bar) in &self.bars {
-                    @let (x, y) = (bar.left + CHARACTER, top(bar.row));
+                    @let x = bar.left + CHARACTER;
+                    @let y = top(bar.row);
                     a class=(class(*op, bar)) href={ "#op-" (op.0) } data-op=(op.0) {
                         title { (words::call(&operation(run, *op).call)) }
                         text.call x=(x) y=(y + 15) { (describe(operation(run, *op))) }

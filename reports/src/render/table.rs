@@ -142,7 +142,8 @@ impl Table {
             Row::Heading(text) => format!("| **{}** |\n", markdown_text(text)),
             Row::Note(text) => format!("| {} |\n", markdown_text(text)),
         });
-        let (rule, rows): (String, String) = (rule.collect(), rows.collect());
+        let rule: String = rule.collect();
+        let rows: String = rows.collect();
         format!("{}|{rule}\n{rows}", line(&self.headings()))
     }
 

@@ -96,7 +96,8 @@ fn deaf_leader(_: &Settings, view: &View, _: &mut Stream, lasts: Duration) -> Pa
 fn increments(history: &History, _: Option<&Internals>, report: &mut CheckReport) {
     let mut writers = BTreeMap::new();
     for operation in &history.operations {
-        if let (Call::Txn(txn), Some(Outcome::Ok(reply))) = (&operation.call, &operation.outcome)
+        if let Call::Txn(txn) = &operation.call
+            && let Some(Outcome::Ok(reply)) = &operation.outcome
             && matches!(&reply.body, Body::Txn(it) if it.succeeded)
             && let [TxnOp::Put(put)] = &txn.success[..]
             && put.key == Blob::text(KEY)

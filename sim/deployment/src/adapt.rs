@@ -110,8 +110,9 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
         ] {
             let with_port =
                 |flag, port: &str| member.list(flag).into_iter().find(|it| url::port(it) == port);
-            if let (Some(_), Some(own), None) =
-                (with_port(advertised, &outer), with_port(flag, &inner), with_port(flag, &outer))
+            if with_port(advertised, &outer).is_some()
+                && with_port(flag, &outer).is_none()
+                && let Some(own) = with_port(flag, &inner)
             {
                 let both = format!(
                     "{},{}",

@@ -108,7 +108,9 @@ impl Member {
         let flag = "initial-advertise-peer-urls";
         let listening =
             self.list("listen-peer-urls").into_iter().find(|it| url::is_routable(url::host(it)));
-        if let (None, Some(url)) = (self.setting(flag), listening) {
+        if self.setting(flag).is_none()
+            && let Some(url) = listening
+        {
             self.infer(flag, &url, Origin::Derived);
         }
     }

@@ -315,11 +315,12 @@ fn contained(member: &Member) -> Vec<Problem> {
     };
     for flag in ["listen-peer-urls", "listen-client-urls"] {
         let fixed = member.list(flag).into_iter().find(|it| is_fixed(url::host(it)));
-        if let (Network::Pod, Some(url), Some(it)) =
-            (&container.network, fixed, member.setting(flag))
+        if let Network::Pod = container.network
+            && let Some(url) = fixed
+            && let Some(setting) = member.setting(flag)
         {
             let what = format!("Without hostNetwork, the pod cannot listen on {url}.");
-            all.push(it.place.reject(what, Remedy::new("Set hostNetwork to true.", [])));
+            all.push(setting.place.reject(what, Remedy::new("Set hostNetwork to true.", [])));
         }
     }
     let is_file =

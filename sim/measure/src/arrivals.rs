@@ -29,9 +29,8 @@ impl Arrivals {
     }
 
     fn rate(&self) -> u64 {
-        let (Some((from, to)), (first, last)) = (self.ramp, self.rates) else {
-            return self.rates.0;
-        };
+        let (first, last) = self.rates;
+        let Some((from, to)) = self.ramp else { return first };
         let done = self.at.min(to).since(from).as_nanos();
         let all = to.since(from).as_nanos();
         ((u128::from(first) * (all - done) + u128::from(last) * done) / all) as u64

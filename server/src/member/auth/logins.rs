@@ -87,8 +87,8 @@ impl Logins {
     /// The response to a login, with a signed token if signing is configured.
     fn answer(&self, answer: Answer, caller: &Caller, now: Now) -> Answer {
         let mut answer = answer?;
-        if let (Some(signed), Some(Response::Auth(AuthResponse::Authenticate(response)))) =
-            (&self.signed, &mut answer)
+        if let Some(signed) = &self.signed
+            && let Some(Response::Auth(AuthResponse::Authenticate(response))) = &mut answer
         {
             response.token = signed.issue(caller, now.wall)?;
         }

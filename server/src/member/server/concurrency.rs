@@ -222,7 +222,8 @@ impl Server {
         if contender.is_left {
             return self.withdraw(client, now, out);
         }
-        if let (Primitive::Election(value), Some(own)) = (&contender.primitive, own)
+        if let Primitive::Election(value) = &contender.primitive
+            && let Some(own) = own
             && own.value != *value
         {
             let command =

@@ -562,7 +562,9 @@ impl GrpcConnection {
     fn ended(&mut self, call: &Call, code: Code) {
         let handled = (call.method.path(), code);
         self.handled.push(handled);
-        if let (Method::Unary(method), Some(request)) = (call.method, call.request.clone()) {
+        if let Method::Unary(method) = call.method
+            && let Some(request) = call.request.clone()
+        {
             let Call { began_at, answer, .. } = *call;
             self.ended.push(UnaryCall { method, request, began_at, answer });
         }

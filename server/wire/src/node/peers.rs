@@ -541,7 +541,7 @@ impl PeerConnections {
                     }
                     let Some(known) = head else { return Ok(()) };
                     let is_stream = known.start == Start::Response { status: 200 };
-                    if let (true, Purpose::Dial(attempt)) = (is_stream, &*purpose) {
+                    if is_stream && let Purpose::Dial(attempt) = &*purpose {
                         let attempt = *attempt;
                         self.start_reading(context, number, attempt);
                         continue;

@@ -27,7 +27,8 @@ fn serve(folder: PathBuf) -> String {
 /// Packs an etcd as its releases are packed. Returns its version.
 fn publish(workdir: &Workdir, etcd: &str) -> String {
     let version = shell(workdir, &format!("{etcd} --version | sed -n 's/^etcd Version: //p'"));
-    let (version, name) = (version.trim(), format!("etcd-v{}-linux-amd64", version.trim()));
+    let version = version.trim();
+    let name = format!("etcd-v{version}-linux-amd64");
     shell(
         workdir,
         &format!(

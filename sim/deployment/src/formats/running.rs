@@ -88,8 +88,8 @@ impl Reader<'_> {
             return text.find(STARTING, 1).refuse("this line is cut off: pass it whole");
         };
         let first = entries[..at].iter().rposition(|(_, line, _)| line.contains(STARTING));
-        let (entries, (line, _, settings)) =
-            (&entries[first.map_or(0, |first| first + 1)..], &entries[at]);
+        let (line, _, settings) = &entries[at];
+        let entries = &entries[first.map_or(0, |first| first + 1)..];
         let variables = Vec::from_iter(entries.iter().filter_map(|(line, _, fields)| {
             Some(Setting::variable(
                 text.at(*line),

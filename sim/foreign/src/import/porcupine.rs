@@ -80,7 +80,9 @@ pub(super) fn import(
     // Go writes `"Ok":false` for every operation that does not use the field.
     for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
         let with = |ok| requests.iter().find(|it| it.kind == kind && it.is_ok() == Some(ok));
-        if let (Some(_), Some(request)) = (with(true), with(false)) {
+        if with(true).is_some()
+            && let Some(request) = with(false)
+        {
             let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
             unsupported.note(what.to_owned(), &request.location);
         }

@@ -173,8 +173,8 @@ impl Order {
     /// The operations along a path, merging consecutive edges on the same object, and the kinds of
     /// the edges between them.
     fn steps(&self, path: &[u32]) -> (Vec<usize>, Vec<DependencyKind>) {
-        let (mut operations, mut kinds): (Vec<usize>, Vec<DependencyKind>) =
-            (Vec::new(), Vec::new());
+        let mut operations: Vec<usize> = Vec::new();
+        let mut kinds: Vec<DependencyKind> = Vec::new();
         let mut object = None;
         for pair in path.windows(2) {
             let from = self.nodes[pair[0] as usize];

@@ -38,7 +38,7 @@ impl Unknown {
                 if let Precondition::Is(value) = step.meets {
                     is_passed[value.0 as usize] = true;
                 }
-                if let (CellEffect::Set(value), true) = (step.does, is_plain) {
+                if is_plain && let CellEffect::Set(value) = step.does {
                     givers[value.0 as usize].push(alike);
                 }
             }

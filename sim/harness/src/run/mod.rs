@@ -104,7 +104,9 @@ pub fn record(
         Some(why) => (Some(Stop::Unsupported(why)), 0),
         None => execute(setup.script, &mut interpreter, &mut runner),
     };
-    if let (Some(Stop::Ended), Some(until)) = (&stop, options.until()) {
+    if let Some(Stop::Ended) = &stop
+        && let Some(until) = options.until()
+    {
         let rest = setup.script.statements().nth(executed).map(|(_, statement)| statement);
         let why = format!("did not finish: `until={}` ended the run", show_duration(until));
         rest.into_iter().for_each(|rest| runner.omissions.leave_out(rest, &why));
@@ -152,8 +154,8 @@ fn execute(
         let next = steps.get(executed + 1).map(|next| next.statement);
         runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         let Err(stop) = interpreter.execute(runner, step) else { continue };
-        if let (Stop::Failed, Statement::Expect(_) | Statement::Operation(_)) =
-            (&stop, step.statement)
+        if let Stop::Failed = &stop
+            && let Statement::Expect(_) | Statement::Operation(_) = step.statement
             && let Some(deviation) = runner.execution.deviations.last()
             && detsim_judge::is_allowed(&policy::of(script, executed, &runner.options), deviation)
         {

@@ -270,7 +270,8 @@ impl Workload for AuthWorkload {
         clients: &mut dyn Clients,
     ) {
         let Some(index) = slot.checked_sub(ADMINISTRATORS) else {
-            if let (Call::Auth(change), Outcome::Ok(_)) = (&operation.call, outcome)
+            if let Call::Auth(change) = &operation.call
+                && let Outcome::Ok(_) = outcome
                 && let AuthCall::RoleRevoke { role: name, key, range_end } = &**change
                 && let Some(number) = (0..NAMES).find(|number| role(*number) == *name)
             {

@@ -139,7 +139,8 @@ impl Workload for Register {
         outcome: &Outcome,
         clients: &mut dyn Clients,
     ) {
-        if let (Call::Range(range), Outcome::Ok(reply)) = (&operation.call, outcome)
+        if let Call::Range(range) = &operation.call
+            && let Outcome::Ok(reply) = outcome
             && let Body::Range(body) = &reply.body
         {
             match body.kvs.first() {

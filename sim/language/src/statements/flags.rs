@@ -57,7 +57,7 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
         };
         // Quoted values are not validated, so that a script can test how a member rejects them.
         let wrong = choices.iter().find(|choice| !flags::values(&long).hold(choice));
-        if let (Some(wrong), false) = (wrong, *quoted) {
+        if !*quoted && let Some(wrong) = wrong {
             return Err(Failure::At(column, wrong_value(name, &long, wrong)));
         }
         given.push(Flag { name: long, choices });

@@ -158,8 +158,9 @@ impl Series {
         for (name, count) in self.increases(metric, at, 5) {
             let is_excepted = name.label("grpc_type").ends_with("stream")
                 || name.label("grpc_method") == "Defragment";
-            if let (Ok(bound), Some((labels, _)), false) =
-                (name.label("le").parse(), name.text.split_once("le="), is_excepted)
+            if !is_excepted
+                && let Ok(bound) = name.label("le").parse()
+                && let Some((labels, _)) = name.text.split_once("le=")
             {
                 histograms.entry((name.member, labels)).or_default().push((bound, count));
             }

@@ -21,7 +21,9 @@ const QUOTE_CHARS_MAX: usize = 240;
 pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     let mut template = template(run, finding);
     let harm = HARMS.iter().find_map(|rule| others.iter().find(|other| other.is(*rule)));
-    if let (Some((_, cause)), Some(harm)) = (template.split_once(" at risk:"), harm) {
+    if let Some((_, cause)) = template.split_once(" at risk:")
+        && let Some(harm) = harm
+    {
         let harm = self::template(run, harm);
         template = format!("{}:{cause}", harm.split(':').next().unwrap_or_default());
     }

@@ -451,7 +451,10 @@ impl Shrinker<'_> {
     fn write_out(&mut self) {
         let workloads = self.lines.beginning("workload");
         let phases = self.lines.phases();
-        let (Some(phase), false) = (phases.first(), workloads.is_empty()) else { return };
+        if workloads.is_empty() {
+            return;
+        }
+        let Some(phase) = phases.first() else { return };
         let Some(script) = self.lines.before_run().script(self.seed) else { return };
         let attempt = Attempt { script, seed: self.seed, operations_max: u64::MAX };
         let began = Time(self.judge.run(&attempt).simulated_ns);

@@ -142,7 +142,8 @@ impl LoopWorld {
     ) {
         self.spawn(index);
         assert!(self.shared.testbed.kernel.begin_io(host_of(index), 0), "the disk does not hang");
-        let (disk, mut lines): (Arc<dyn Disk>, _) = (Arc::new(self.shared.disk(index)), Vec::new());
+        let disk: Arc<dyn Disk> = Arc::new(self.shared.disk(index));
+        let mut lines = Vec::new();
         let result = tool(&disk, &mut lines);
         self.shared.testbed.kernel.end_io(host_of(index), 0);
         let error = result.as_ref().err().map(|exit| format!("Error: {}", exit.reason));

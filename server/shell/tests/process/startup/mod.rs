@@ -107,7 +107,10 @@ impl Comparison {
         let case = source.case(settings);
         let theirs = self.ask_etcd(&case);
         let refusal = self.ask_detcd(&case, &theirs);
-        if let ([(path, value)], Source::File, Some(log)) = (settings, source, refusal) {
+        if let [(path, value)] = settings
+            && let Source::File = source
+            && let Some(log) = refusal
+        {
             // What fails only later, such as opening a file or a port, is named by its value.
             let names =
                 [path.rsplit('.').next().unwrap_or(path), value.trim_matches(['[', '"', ']'])];

@@ -48,7 +48,10 @@ impl Consensus {
     /// Withholds the heartbeats that a new round can probably do without. raft has queued the
     /// round's messages from position `first` on.
     pub(super) fn withhold_heartbeats(&mut self, first: usize, now: Monotonic) {
-        let (true, Some(thrifty)) = (self.is_leader(), &mut self.thrifty) else { return };
+        if !self.is_leader() {
+            return;
+        }
+        let Some(thrifty) = &mut self.thrifty else { return };
         let raft = &mut self.node.raft;
         let mut quorum = take(&mut thrifty.responders);
         // A follower that is writing entries answers only after its sync; another may be sooner.

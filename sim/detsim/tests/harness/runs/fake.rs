@@ -300,7 +300,9 @@ impl Clients for FakeWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         self.note(format!("invoke {op:?} {member} {call:?}"));
         let outcome = self.answer(member, call);
-        if let (true, Call::MemberRemove { id }) = (self.leaves, call) {
+        if self.leaves
+            && let Call::MemberRemove { id } = call
+        {
             let reason = "the member has been permanently removed from the cluster".to_owned();
             let member = (id - 100) as usize;
             let exit = Exit { code: 0, reason };

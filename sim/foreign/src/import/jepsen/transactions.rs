@@ -72,8 +72,8 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
         let growths =
             growths.map(|(done, steps)| steps.iter().map(|it| growth(done, it)).collect());
         Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
-    } else if let (Some((done, _)), None) =
-        (collection(MicroOpKind::Read), collection(MicroOpKind::Write))
+    } else if let Some((done, _)) = collection(MicroOpKind::Read)
+        && collection(MicroOpKind::Write).is_none()
     {
         return Err((
             done.line,

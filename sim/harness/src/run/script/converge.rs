@@ -117,7 +117,8 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
 fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
     members.iter().for_each(|member| audit::begin(runner, *member));
     runner.pass_until(Time::NEVER, &mut |it| it.audits.iter().all(audit::Audits::is_idle))?;
-    let (timeout, Some(&first)) = (probe_timeout(runner), members.first()) else { return Ok(()) };
+    let timeout = probe_timeout(runner);
+    let Some(&first) = members.first() else { return Ok(()) };
     let leases = match runner.ask(first, Call::LeaseLeases, timeout)?.outcome {
         Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => BTreeSet::from_iter(ids),
         _ => BTreeSet::new(),

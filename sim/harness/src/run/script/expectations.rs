@@ -176,7 +176,9 @@ fn note_apps(
 ) {
     let mut apps = runner.cluster.apps();
     apps.retain(|host| hosts.contains(host) && !holds(runner, *host));
-    if let (Stop::Failed, Some(last)) = (stop, runner.execution.deviations.last_mut()) {
+    if let Stop::Failed = stop
+        && let Some(last) = runner.execution.deviations.last_mut()
+    {
         last.apps = apps;
     }
 }

@@ -198,7 +198,8 @@ impl Traffic {
             let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
             Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(self.timeout))
         });
-        let (slots, now): (Vec<Slot>, _) = (slots.collect(), context.world.now());
+        let slots: Vec<Slot> = slots.collect();
+        let now = context.world.now();
         let open_loop = workload.rates().filter(|_| self.is_measured).map(|rates| OpenLoop {
             arrivals: Arrivals::new(rates, now),
             stream: streams.stream(&format!("workload/{index}/{name}/arrivals")),

@@ -87,8 +87,8 @@ fn a_watch_begins_where_the_list_or_the_watch_before_ended() {
                     relists += usize::from(matches!(before.call, Call::Watch(_)));
                     continue;
                 };
-                if let (Call::Range(range), Some(Outcome::Ok(reply))) =
-                    (&before.call, &before.outcome)
+                if let Call::Range(range) = &before.call
+                    && let Some(Outcome::Ok(reply)) = &before.outcome
                 {
                     let listed =
                         if range.revision > 0 { range.revision } else { reply.header.revision };

@@ -207,7 +207,9 @@ impl Workload for Sets {
     ) {
         let Slot { seen, under_way } = &mut self.slots[slot];
         seen.learn(&operation.call, outcome);
-        if let (Some((key, element)), Outcome::Ok(_)) = (under_way.take(), outcome) {
+        if let Some((key, element)) = under_way.take()
+            && let Outcome::Ok(_) = outcome
+        {
             let value = seen.extended(&key, &[element]);
             let call = Call::Txn(Box::new(Txn {
                 compare: vec![seen.guard(&key)],

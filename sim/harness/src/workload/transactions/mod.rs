@@ -262,7 +262,9 @@ impl Workload for Transactions {
     ) {
         let Slot { seen, under_way, .. } = &mut self.slots[slot];
         seen.learn(&operation.call, outcome);
-        if let (Some(micros), Outcome::Ok(_)) = (under_way.take(), outcome) {
+        if let Some(micros) = under_way.take()
+            && let Outcome::Ok(_) = outcome
+        {
             let draft = Draft { written: self.written, prefix: &self.prefix, seen };
             let call = draft.guarded(&micros);
             let member = targets(slot, clients);

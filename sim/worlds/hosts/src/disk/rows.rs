@@ -115,7 +115,9 @@ impl<'a> Database<'a> {
                 continue;
             };
             newest.remove(&self.bytes[key.clone()]);
-            if let (REVISION_BYTES, Some(value)) = (row.key.len(), value) {
+            if row.key.len() == REVISION_BYTES
+                && let Some(value) = value
+            {
                 newest.insert(&self.bytes[key], (value, has_lease));
             }
         }

@@ -151,7 +151,8 @@ impl Workers {
         world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
         let engine = world.options.engine;
         let wal = world.options.wal;
-        let (files, mut lines): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
+        let files: Arc<dyn Disk> = Arc::new(disk);
+        let mut lines = Vec::new();
         let opened =
             open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
         for line in lines {

@@ -133,7 +133,9 @@ impl Meter {
     }
 
     fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64) {
-        if let (Some(flow), StreamItem::Watch(response)) = (self.charge(id, bytes), item) {
+        if let Some(flow) = self.charge(id, bytes)
+            && let StreamItem::Watch(response) = item
+        {
             match (response.created, response.canceled) {
                 (true, false) => flow.watchers += 1,
                 (false, true) => flow.watchers = flow.watchers.saturating_sub(1),

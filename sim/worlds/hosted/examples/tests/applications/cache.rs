@@ -84,7 +84,9 @@ async fn register(cluster: Cluster) -> library::Result {
     let mut etcd = connect(&cluster).await?;
     for number in 1.. {
         let put = etcd.put(format!("{PREFIX}{number}"), "up", None).await;
-        if let (Ok(put), 0) = (put, number % 20) {
+        if let Ok(put) = put
+            && number % 20 == 0
+        {
             let _ = etcd.compact(put.header().unwrap().revision(), None).await;
         }
         sleep(Duration::from_millis(100)).await;

@@ -309,10 +309,13 @@ impl Tree {
             let mode = S_IFREG | if bytes.starts_with(b"#!") { 0o700 } else { 0o600 };
             let input = Input { mode, length: bytes.len() as u64, ..Input::default() };
             return beside_disk(Source::Fixed(bytes.clone()), input);
-        } else if let ((COMMANDS, name), Some(userland)) = (split(path), &self.userland) {
+        } else if let (COMMANDS, name) = split(path)
+            && let Some(userland) = &self.userland
+        {
             let link = self.inputs.command(name, userland.tools.get(name))?;
             return beside_disk(Source::Machine(link.target.clone()), link);
-        } else if let ((directory, name), Some(userland)) = (split(path), &self.userland)
+        } else if let (directory, name) = split(path)
+            && let Some(userland) = &self.userland
             && layout::SYSTEM_COMMANDS.contains(&directory)
             && userland
                 .tools

@@ -6,6 +6,7 @@
 
 mod citations;
 mod code;
+mod density;
 mod dependencies;
 mod documents;
 pub mod ignored;
@@ -51,6 +52,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     for rule in [
         citations::check,
         code::check,
+        density::check,
         dependencies::check,
         documents::check,
         ignored::check,

@@ -53,6 +53,13 @@ fn note_unread(app: &mut App, why: String, now: Time) {
     }
 }
 
+/// Gives an application's last words to each of its refusals that has none yet.
+fn note_last_words(app: &mut App, words: &str) {
+    for refusal in &mut app.refusals {
+        refusal.last_words.get_or_insert_with(|| words.to_owned());
+    }
+}
+
 /// Tells those who wait for an application's calls to the cluster.
 fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEvent) {
     if let AppEvent::Invoked(_, member, call) = event
@@ -118,11 +125,7 @@ pub fn app_event(
         AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
         AppEvent::UnreadCallee(callee) => _ = app.unread_callees.insert(callee),
         AppEvent::Refused(what) => app.refusals.push(Refused { at: now, what, last_words: None }),
-        AppEvent::LastWords(words) => {
-            for refusal in &mut app.refusals {
-                refusal.last_words.get_or_insert_with(|| words.clone());
-            }
-        }
+        AppEvent::LastWords(words) => note_last_words(app, &words),
         AppEvent::Claimed(earliest, claim) => {
             app.claims.push(TimedClaim { earliest, latest: now, claim });
         }

@@ -51,7 +51,10 @@ impl Tree {
     /// Adds a file.
     pub fn add(&mut self, path: &str, bytes: Vec<u8>) {
         self.sizes.insert(path.to_owned(), bytes.len() as u64);
-        if let Ok(text) = String::from_utf8(bytes) {
+        // Nobody can correct the style of generated code.
+        if let Ok(text) = String::from_utf8(bytes)
+            && !text.starts_with("// This file is @generated")
+        {
             let code = if path.ends_with(".rs") { mask(&text) } else { String::new() };
             self.texts.insert(path.to_owned(), Source { text, code });
         }

@@ -1,8 +1,17 @@
-//! Compiles `proto/` with a compiler written in Rust, so that no `protoc` is needed.
+//! Checks that `server/proto/generated` is what the definitions in `server/proto` compile to.
+//!
+//! The generated code is checked in, because building its compilers would lengthen every first
+//! build. They are written in Rust, so no `protoc` is needed. To regenerate it:
+//!
+//! ```text
+//! DETCD_BLESS=1 cargo test -p scripts --features protobuf --test protobuf
+//! ```
 
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::ffi::OsString;
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
 use prost::Message;
 
@@ -66,10 +75,11 @@ const RARE: [&str; 21] = [
     "downgrade_version_test",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(FILES.iter().chain(&["v2.proto"]), ["proto"])?;
-    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+fn generate(definitions: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
+    // Files of packages that no longer exist must not remain.
+    let _ = fs::remove_dir_all(out);
+    fs::create_dir_all(out)?;
+    let descriptors = protox::compile(FILES.iter().chain(&["v2.proto"]), [definitions])?;
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     let mut build = prost_build::Config::new();
     build.bytes(["."]).boxed(".etcdserverpb.RequestOp.request.request_txn");
@@ -80,6 +90,28 @@ fn main() -> Result<(), Box<dyn Error>> {
     for message in HASHED {
         build.type_attribute(format!(".etcdserverpb.{message}"), "#[derive(Eq, Hash)]");
     }
-    build.compile_fds(descriptors)?;
+    build.out_dir(out).compile_fds(descriptors)?;
+    Ok(())
+}
+
+fn contents(directory: &Path) -> std::io::Result<BTreeMap<OsString, Vec<u8>>> {
+    let mut contents = BTreeMap::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        contents.insert(entry.file_name(), fs::read(entry.path())?);
+    }
+    Ok(contents)
+}
+
+#[test]
+fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
+    let definitions = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/proto");
+    let checked_in = definitions.join("generated");
+    if std::env::var_os("DETCD_BLESS").is_some() {
+        generate(&definitions, &checked_in)?;
+    }
+    let fresh = Path::new(env!("CARGO_TARGET_TMPDIR")).join("protobuf");
+    generate(&definitions, &fresh)?;
+    assert!(contents(&fresh)? == contents(&checked_in)?, "run this test with DETCD_BLESS=1");
     Ok(())
 }

@@ -34,6 +34,7 @@ pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
 pub use detsim_harness::{run, workload};
 pub use detsim_hosts::{self as hosts, backup, disk};
+pub use detsim_json::Json;
 pub use detsim_judge::{check, defects, invariance, judge, model};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};

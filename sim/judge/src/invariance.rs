@@ -1,6 +1,7 @@
 //! Metamorphic testing of the checkers (Chen, Cheung and Yiu 1998): the record of a failing run
 //! must still fail after something unrelated is added to it.
 
+use detsim_json::Json;
 use detsim_record::{
     Body, Call, ClientId, Effect, Ending, Fault, FaultEvent, FaultKind, Header, History,
     MemberIndex, NemesisEvent, Outcome, Policy, ProcessExit, Reply, RunRecord, Time,

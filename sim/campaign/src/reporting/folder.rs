@@ -13,6 +13,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 
+use detsim::Json;
 use detsim_record::RunRecord;
 use detsim_reports::sweep::catalog::{self, Catalog};
 use detsim_reports::{Markup, sweep};

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use detsim::Json;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::Job;
 use detsim_campaign::paths::shown;

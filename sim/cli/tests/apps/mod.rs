@@ -5,6 +5,7 @@ mod sweeps;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use detsim::Json;
 use detsim_record::{Call, Outcome, RunRecord};
 
 use super::{Workdir, interrupt, skip, text};

@@ -3,6 +3,8 @@
 
 mod labels;
 
+use detsim::Json;
+
 use super::Workdir;
 
 const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";

@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
+use detsim::Json;
 use detsim_record::{MemberIndex, RunRecord};
 use detsim_reports::story::{MemberState, MemberTimelines};
 

@@ -1,5 +1,7 @@
 //! Tests of scripts that run on the hosts of members.
 
+use detsim::Json;
+
 use super::rehearsals::detcd;
 use super::{Workdir, text};
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
+use detsim::Json;
 use detsim_record::RunRecord;
 
 use super::{Workdir, skip, text};

@@ -1,5 +1,6 @@
 //! Tests of what follows a real etcd's code: line coverage, patches, and faults at lines.
 
+use detsim::Json;
 use detsim_record::{Operation, RunRecord};
 use serde_json::Value;
 

@@ -8,6 +8,7 @@ mod inferred;
 mod inside;
 mod releases;
 
+use detsim::Json;
 use detsim_record::RunRecord;
 
 use super::{Workdir, eventually, skip, text};

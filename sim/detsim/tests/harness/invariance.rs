@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use detsim::Json;
 use detsim::check::Exemption;
 use detsim::invariance::hidden_by;
 use detsim::run::{Registry, Setup, run};

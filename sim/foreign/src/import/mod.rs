@@ -26,6 +26,7 @@ mod unsupported;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use detsim_json::Json;
 use detsim_record::{History, Internals, Outcome, RunRecord, Verdict};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -252,7 +253,9 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
             }
             (record.history, Some(record.internals))
         }
-        Shape { operations: Some(_), .. } => (History::from_json(text).map_err(broken)?, None),
+        Shape { operations: Some(_), .. } => {
+            (detsim_json::read_history(text).map_err(broken)?, None)
+        }
         Shape { .. } => return Err(ImportError::unknown(path)),
     };
     // A world without internals records empty ones.

@@ -492,11 +492,6 @@ impl History {
         processes.forced().any(|process| (from..=to).contains(&process.from))
             || 2 * self.facts().lost_data(from, to).intersection(&started).count() > started.len()
     }
-
-    /// Reads a history as it stands in a record. The error names line and column.
-    pub fn from_json(text: &str) -> serde_json::Result<History> {
-        serde_json::from_str(text)
-    }
 }
 
 /// The speed of links and disks, as far as a scenario describes them.

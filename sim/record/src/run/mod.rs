@@ -175,17 +175,6 @@ pub struct RunRecord {
 }
 
 impl RunRecord {
-    /// The record as JSON. Use this and `from_json` instead of `serde_json`, whose generic code
-    /// would be compiled again in each crate, and for each kind of reader.
-    pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a record is plain data with text for keys")
-    }
-
-    /// Reads what `to_json` wrote. The error names line and column.
-    pub fn from_json(text: &str) -> serde_json::Result<RunRecord> {
-        serde_json::from_str(text)
-    }
-
     /// How reports name an operation: `#78`, or where it stands in an imported file: `line 79`.
     pub fn label(&self, op: OpId) -> String {
         let location = self.source.as_ref().and_then(|it| it.locations.get(op.0 as usize));

@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use detsim::Json;
 use detsim::capability::Capability;
 use detsim::language::ast::{Origin, Statement};
 use detsim_record::{RunRecord, ServerBinary};

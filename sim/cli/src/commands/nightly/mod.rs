@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim::HAS_PLANTED_DEFECTS;
+use detsim::Json;
 use detsim::run::planned_seed;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{run_in, simulate};

@@ -1,5 +1,6 @@
 //! Tests that `heal` and `converge` raise no false alarm on a correct cluster that recovers slowly.
 
+use detsim::Json;
 use detsim::capability::{Capabilities, Capability};
 use detsim::loop_world;
 use detsim::run::{Setup, run};

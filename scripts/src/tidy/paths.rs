@@ -21,6 +21,7 @@ const FOREIGN: &[&str] = &[
     "reports/out",
     "member/snap",
     "member/wal",
+    "detsim/tick",
     // Names of random streams.
     "disk/n1",
     "workload/0",

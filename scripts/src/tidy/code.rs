@@ -100,24 +100,7 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "independence",
-        words: &["detcd"],
-        within: &[
-            "sim/foreign/",
-            "sim/judge/",
-            "sim/language/",
-            "sim/harness/",
-            "sim/search/",
-            "sim/record/",
-            "sim/settings/",
-            "sim/worlds/interface/",
-            "reports/",
-        ],
-        except: &[],
-        instead: "checkers and harness share no code with the server: use `detsim_record` types",
-    },
-    Ban {
-        rule: "independence",
-        words: &["detcd", "etcd", "raft", "detsim_record"],
+        words: &["etcd", "raft"],
         within: &["sim/kernel/"],
         except: &[],
         instead: "the kernel knows no guest: move the code to the guest",
@@ -171,26 +154,11 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "direction",
-        words: &["detsim", "detsim_record", "detsim_reports"],
-        within: &["config/", "server/"],
+        words: &["mio", "rustix"],
+        within: &["config/", "server/src/", "server/tls/", "server/wire/"],
         except: &[],
-        instead: "the server does not know its simulator: move the code to sim/",
+        instead: "only the shell and `detcd-os` make system calls: move the code there",
     },
-];
-
-/// Dependencies that a crate must not name in its manifest.
-const MANIFESTS: &[(&str, &[&str])] = &[
-    ("server/Cargo.toml", &["detsim", "detsim-reports", "detcd-wire", "detcd-os", "rustix"]),
-    ("server/wire/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
-    ("server/tls/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
-    ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
-    // An edit to a page rebuilds none of these three, and one to the member only the first.
-    ("sim/detsim/Cargo.toml", &["detsim-reports"]),
-    ("sim/judge/Cargo.toml", &["detcd", "detcd-wire", "detsim-reports"]),
-    ("sim/harness/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
-    ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-record"]),
-    ("sim/record/Cargo.toml", &["detcd", "detsim"]),
-    ("reports/Cargo.toml", &["detcd", "detsim"]),
 ];
 
 /// Looks for banned names.
@@ -202,17 +170,6 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
                 let word = ban.words.iter().find(|word| has_word(line, word))?;
                 Some(finding(path, at + 1, ban.rule, format!("`{word}`: {}", ban.instead)))
             }));
-        }
-    }
-    for (path, banned) in MANIFESTS {
-        let Some(manifest) = tree.texts.get(*path) else { continue };
-        for (at, line) in manifest.text.lines().enumerate() {
-            let named = line.split(['=', '.', ' ']).next().unwrap_or_default();
-            if banned.contains(&named) {
-                let message =
-                    format!("`{named}`: dependencies point one way, server to sim to tests");
-                findings.push(finding(path, at + 1, "direction", message));
-            }
         }
     }
 }

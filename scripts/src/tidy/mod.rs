@@ -9,6 +9,7 @@ mod code;
 mod density;
 mod dependencies;
 mod documents;
+mod graph;
 pub mod ignored;
 mod layers;
 mod layout;
@@ -55,6 +56,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         density::check,
         dependencies::check,
         documents::check,
+        graph::check,
         ignored::check,
         layers::check,
         layers::check_cycles,

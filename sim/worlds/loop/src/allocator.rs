@@ -22,6 +22,7 @@ struct Allocator;
 
 // SAFETY: every block is mimalloc's, and `mi_malloc` aligns its blocks at least to a word.
 unsafe impl GlobalAlloc for Allocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match layout.align() <= align_of::<usize>() {
             true => unsafe { prefetch_next(mi_malloc(layout.size()).cast()) },

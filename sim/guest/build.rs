@@ -5,11 +5,9 @@ use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 
-const OPTIONS: [&str; 11] = [
-    "opt-level=3",
+const OPTIONS: [&str; 9] = [
     "overflow-checks=on",
     "panic=abort",
-    "lto=fat",
     "codegen-units=1",
     "relocation-model=static",
     "strip=debuginfo",
@@ -36,7 +34,15 @@ fn main() {
         "--target",
         &variable("TARGET"),
     ]);
-    rustc.args(OPTIONS.map(|option| format!("-C{option}"))).arg("-o").arg(image);
+    // Full optimization takes twice as long, and runs spend little of their time in this code.
+    let optimization = match variable("PROFILE").as_str() {
+        "release" => ["opt-level=3", "lto=fat"],
+        _ => ["opt-level=1", "lto=off"],
+    };
+    for option in OPTIONS.into_iter().chain(optimization) {
+        rustc.args(["-C", option]);
+    }
+    rustc.arg("-o").arg(image);
     rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
     assert!(rustc.status().expect("rustc runs").success(), "the guest kernel does not compile");
 }

@@ -8,7 +8,9 @@
 //! member's, and only then is the member notified that the record is durable. After a crash at any
 //! point in between, recovery finds the snapshot record and a database that covers it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
+
+use litemap::LiteMap;
 
 use crate::id::{CallId, MemberId};
 use crate::member::io::Input;
@@ -265,9 +267,9 @@ pub struct DiskQueue {
     /// The pins still in use.
     held: BTreeSet<PinId>,
     /// Snapshots whose databases are being received.
-    arriving: BTreeMap<CallId, Incoming>,
+    arriving: LiteMap<CallId, Incoming>,
     /// The membership in each received database, by snapshot index.
-    arrived: BTreeMap<u64, Membership>,
+    arrived: LiteMap<u64, Membership>,
     /// The process is shutting down, so all pending writes are flushed.
     is_ending: bool,
 }

@@ -1,6 +1,6 @@
 //! The log worker and the database worker. Each runs one job at a time.
 
-use std::collections::BTreeMap;
+use litemap::LiteMap;
 
 use super::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
 use crate::backup::SnapshotStream;
@@ -44,9 +44,9 @@ impl LogStore {
 pub struct DatabaseWorker {
     backend: Backend,
     /// Snapshots being streamed to clients, in the configured version's format.
-    exports: BTreeMap<PinId, SnapshotStream>,
+    exports: LiteMap<PinId, SnapshotStream>,
     /// The number of bytes read so far from each state being sent to a peer.
-    sent: BTreeMap<PinId, u64>,
+    sent: LiteMap<PinId, u64>,
     config: Config,
     lines: Vec<LogLine>,
 }

@@ -1,8 +1,9 @@
 //! Checks before a membership change is proposed (`--strict-reconfig-check`): the change must not
 //! cost the cluster its quorum. They use one member's view, so they are only best-effort.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use super::Membership;
 use crate::api::ApiError;
@@ -21,7 +22,7 @@ pub struct Connectivity<'a> {
     /// The current time.
     pub now: Monotonic,
     /// The time since which each active peer has been continuously connected.
-    pub active_since: &'a BTreeMap<MemberId, Monotonic>,
+    pub active_since: &'a LiteMap<MemberId, Monotonic>,
 }
 
 impl Connectivity<'_> {

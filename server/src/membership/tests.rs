@@ -1,5 +1,7 @@
 //! Tests of membership changes, their JSON encoding, and the checks before a proposal.
 
+use litemap::LiteMap;
+
 use super::*;
 use crate::proto::raftpb::ConfChange;
 use crate::time::Monotonic;
@@ -244,7 +246,7 @@ fn member_json_uses_go_escapes_and_ignores_unknown_fields() {
 }
 
 /// All of `active` have been connected for ten seconds, the rest never.
-fn connected(active: &[u64]) -> (Monotonic, BTreeMap<MemberId, Monotonic>) {
+fn connected(active: &[u64]) -> (Monotonic, LiteMap<MemberId, Monotonic>) {
     let since = Monotonic::ZERO;
     let active = active.iter().map(|id| (MemberId(*id), since)).collect();
     (since.after(HEALTH_INTERVAL * 2), active)
@@ -281,7 +283,7 @@ fn a_member_is_added_only_while_a_quorum_with_the_newcomer_down_is_connected() {
 fn a_connection_counts_only_after_the_health_interval() {
     let three = cluster([member(0xa1), member(0xa2), member(0xa3)]);
     let since = Monotonic::from_nanos(1);
-    let active_since = BTreeMap::from([(MemberId(0xa2), since), (MemberId(0xa3), since)]);
+    let active_since = LiteMap::from_iter([(MemberId(0xa2), since), (MemberId(0xa3), since)]);
     let at = |now| {
         let connectivity = Connectivity { now, active_since: &active_since };
         three.may_add(&unstarted(0xb1), IDENTITY, connectivity)

@@ -6,8 +6,9 @@
 //! them one by one with the older version. The leader polls their versions, and cancels the
 //! downgrade once all have reached the target.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use super::versions::ask_versions;
 use crate::api::{ApiError, Response};
@@ -34,8 +35,8 @@ type ReportedVersions = Option<(String, String)>;
 #[derive(Debug, Default)]
 pub struct DowngradeMonitor {
     next_at: Option<Monotonic>,
-    calls: BTreeMap<CallId, MemberId>,
-    reported: BTreeMap<MemberId, ReportedVersions>,
+    calls: LiteMap<CallId, MemberId>,
+    reported: LiteMap<MemberId, ReportedVersions>,
 }
 
 impl DowngradeMonitor {
@@ -61,8 +62,11 @@ impl DowngradeMonitor {
         let cluster = membership.cluster_version().map(Version::to_string);
         let own = (facts.compat.server_version().to_owned(), cluster.unwrap_or_default());
         let (calls, unreachable) = ask_versions(facts, membership, calls, out);
-        let mut reported = BTreeMap::from([(facts.id(), Some(own))]);
-        reported.extend(unreachable.into_iter().map(|peer| (peer, None)));
+        let mut reported = LiteMap::new();
+        reported.insert(facts.id(), Some(own));
+        for peer in unreachable {
+            reported.insert(peer, None);
+        }
         (self.calls, self.reported) = (calls, reported);
         self.conclude(facts, membership, out)
     }

@@ -1,6 +1,8 @@
 //! The transport's peers, and since when each has been reachable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use litemap::LiteMap;
 
 use super::dial::{Local, check_dial, refusal_line};
 use crate::id::{CallId, MemberId};
@@ -14,9 +16,9 @@ use crate::time::Monotonic;
 #[derive(Debug, Default)]
 pub struct PeerTable {
     known: BTreeSet<MemberId>,
-    active_since: BTreeMap<MemberId, Monotonic>,
+    active_since: LiteMap<MemberId, Monotonic>,
     /// How often each peer was disconnected, for the metrics.
-    pub disconnects: BTreeMap<MemberId, u64>,
+    pub disconnects: LiteMap<MemberId, u64>,
 }
 
 impl PeerTable {
@@ -54,7 +56,7 @@ impl PeerTable {
     }
 
     /// The reachable peers, each with the time at which it became reachable.
-    pub fn active_since(&self) -> &BTreeMap<MemberId, Monotonic> {
+    pub fn active_since(&self) -> &LiteMap<MemberId, Monotonic> {
         &self.active_since
     }
 

@@ -2,8 +2,9 @@
 //! version to the lowest of them, or lowers it to the target of a downgrade in progress
 //! (contract-cluster.md, section 4.2).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId};
@@ -22,7 +23,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 pub struct VersionMonitor {
     next_at: Option<Monotonic>,
     is_due: bool,
-    calls: BTreeMap<CallId, MemberId>,
+    calls: LiteMap<CallId, MemberId>,
     /// The versions reported in this poll; `None` once any member has failed to respond.
     answers: Option<Vec<Version>>,
 }
@@ -141,9 +142,9 @@ pub(super) fn ask_versions(
     membership: &Membership,
     calls: &mut Calls,
     out: &mut Outputs,
-) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
+) -> (LiteMap<CallId, MemberId>, Vec<MemberId>) {
     assert!(facts.is_leader, "only the leader polls versions");
-    let mut asked = BTreeMap::new();
+    let mut asked = LiteMap::new();
     let mut unreachable = Vec::new();
     for peer in membership.members().filter(|member| member.id != facts.id()) {
         match calls.call_member(peer, PeerCall::Version, out) {

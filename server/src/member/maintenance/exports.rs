@@ -4,7 +4,7 @@
 //! flow-control window allows. The pin lasts until the transfer ends or the client disconnects; it
 //! does not hold up the log.
 
-use std::collections::BTreeMap;
+use litemap::LiteMap;
 
 use crate::api::CallError;
 use crate::config::CompatVersion;
@@ -31,7 +31,7 @@ struct Export {
 
 /// All exports in progress.
 #[derive(Debug, Default)]
-pub struct Exports(BTreeMap<PinId, Export>);
+pub struct Exports(LiteMap<PinId, Export>);
 
 impl Exports {
     pub fn stream_count(&self) -> usize {

@@ -5,8 +5,9 @@
 //! compaction.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use litemap::LiteMap;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -19,7 +20,7 @@ struct Exchange {
     /// Peers that need a snapshot, without duplicates.
     requested: Vec<u64>,
     /// The snapshots available, by peer.
-    offered: BTreeMap<u64, Snapshot>,
+    offered: LiteMap<u64, Snapshot>,
 }
 
 /// Consecutive entries above a base.

@@ -5,8 +5,10 @@
 //! is being sent a snapshot. At most one install runs at a time, and none while the database is
 //! being defragmented.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use super::Server;
 use crate::config::CompatVersion;
@@ -59,7 +61,7 @@ pub struct Snapshots {
     saving: Option<Saving>,
     /// Take a snapshot as soon as any entry has been applied since the last one.
     is_forced: bool,
-    pins: BTreeMap<PinId, Pin>,
+    pins: LiteMap<PinId, Pin>,
     last_pin: u64,
     /// The log is kept for a peer until then.
     hold_until: Option<Monotonic>,

@@ -18,7 +18,7 @@ mod start;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use engine::{BoltEngine, Chunk, Database, DatabaseError, Pinned};
@@ -39,6 +39,7 @@ use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
 use crate::report::LogLine;
 use files::{DATABASE, NewFile};
+use litemap::LiteMap;
 
 /// The paths of a member's files, and their retention settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,14 +69,14 @@ pub struct Backend {
     engine: BoltEngine,
     layout: Layout,
     database: Database,
-    pins: BTreeMap<PinId, Pinned>,
+    pins: LiteMap<PinId, Pinned>,
     /// Snapshot databases that are still being received.
-    arriving: BTreeMap<CallId, NewFile>,
+    arriving: LiteMap<CallId, NewFile>,
     /// Indexes of the snapshots whose databases have arrived.
     arrived: BTreeSet<u64>,
     /// Received databases stay open until they are installed: only this handle knows the stored
     /// rows that were loaded from one.
-    received: BTreeMap<u64, Database>,
+    received: LiteMap<u64, Database>,
     /// Counter for naming temporary files.
     building: u64,
     /// The last write that was committed.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use detsim_language::fault::{Certificate, End, Fault, FaultTarget, Installed};
 use detsim_record::{FaultKind, MemberIndex, Time};
 use detsim_world::WorldError;
+use litemap::LiteMap;
 
 use super::Control;
 use super::active_faults::{ActiveFault, Detail};
@@ -31,11 +32,11 @@ pub struct Certificates {
     /// The authorities, by name.
     pub authorities: BTreeMap<String, Certificate>,
     /// Each certificate, with the path of its key.
-    pub issued: BTreeMap<Place, (Certificate, String)>,
+    pub issued: LiteMap<Place, (Certificate, String)>,
     /// The files of trusted authorities.
-    trusted: BTreeMap<Place, Vec<Certificate>>,
+    trusted: LiteMap<Place, Vec<Certificate>>,
     /// What those files held when their processes started.
-    loaded: BTreeMap<Place, Vec<Certificate>>,
+    loaded: LiteMap<Place, Vec<Certificate>>,
     /// When the links were last examined.
     examined: Time,
 }

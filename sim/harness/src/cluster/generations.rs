@@ -1,11 +1,12 @@
 //! Tracks which cluster each member belongs to. A run begins with one cluster, generation 0, and
 //! each restore from a snapshot creates another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use detsim_language::fault::FaultTarget;
 use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored, Time};
 use detsim_world::{Launch, Restore};
+use litemap::LiteMap;
 
 use super::active_faults::ActiveFault;
 use super::member::{Data, Join, Membership, Restart, Role};
@@ -19,9 +20,9 @@ pub struct Generations {
     /// The previous cluster of each voter whose disk was overwritten by a restore.
     taken: Vec<usize>,
     /// The snapshots that applications have, by digest: who saved each, and its revision.
-    pub snapshots: BTreeMap<u64, (OpId, i64)>,
+    pub snapshots: LiteMap<u64, (OpId, i64)>,
     /// What snapshots hold, by the operation that saved each.
-    pub contents: BTreeMap<OpId, Imported>,
+    pub contents: LiteMap<OpId, Imported>,
 }
 
 impl Generations {

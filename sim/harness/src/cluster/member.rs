@@ -10,6 +10,7 @@ use detsim_language::value::Settings;
 use detsim_record::{ExitCause, MemberIndex, Time};
 use detsim_settings::Flags;
 use detsim_world::Launch;
+use litemap::LiteMap;
 
 use super::launch::set_flag;
 
@@ -96,7 +97,7 @@ pub struct Disk {
     /// What it is like without faults.
     pub usual: DiskModel,
     /// The cluster of each data directory that sidecars may have moved, by inode and cluster ID.
-    pub directories: BTreeMap<(u64, u64), usize>,
+    pub directories: LiteMap<(u64, u64), usize>,
 }
 
 /// Whether a disk has the data that was synced to it.

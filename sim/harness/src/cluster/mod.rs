@@ -25,6 +25,7 @@ use detsim_language::ast::Target;
 use detsim_language::fault::{End, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
 use detsim_world::host_address;
+use litemap::LiteMap;
 
 use self::active_faults::{ActiveFaults, Impairs};
 use self::certificates::Certificates;
@@ -49,7 +50,7 @@ pub struct Cluster {
     /// Some fault has been injected.
     pub was_disturbed: bool,
     /// The links whose quality without faults differs from the world's default.
-    pub usual_links: BTreeMap<(End, End), LinkQuality>,
+    pub usual_links: LiteMap<(End, End), LinkQuality>,
     /// The address of each host name.
     pub addresses: BTreeMap<String, IpAddr>,
     /// The hosts that are restarted after a crash point or an exit, with the times.

@@ -1,11 +1,12 @@
 //! The script's watches that stay open while it goes on: those with a name, and those of `at`
 //! lines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_language::ast::WatchEnd;
 use detsim_record::{Body, Call, Header, History, MemberIndex, OpId, Outcome, Reply, Time};
+use litemap::LiteMap;
 
 use super::runner::{Ended, Runner};
 use crate::stop::Stop;
@@ -16,7 +17,7 @@ const FIRST_STREAM: u32 = 1 << 30;
 /// What the runner knows of those watches.
 #[derive(Debug, Default)]
 pub struct Watches {
-    named: BTreeMap<String, OpId>,
+    named: LiteMap<String, OpId>,
     /// When the others are closed.
     ends: BTreeSet<(Time, OpId)>,
     streams: Vec<String>,

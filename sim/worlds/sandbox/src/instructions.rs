@@ -15,6 +15,7 @@ use detsim_guest::protocol::INTERCEPTED;
 use detsim_kernel::disk::digest;
 use gimli::{BaseAddresses, CieOrFde, EhFrame, LittleEndian, UnwindSection};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
+use litemap::LiteMap;
 use memchr::memmem;
 use object::read::elf::ProgramHeader;
 use object::{File, Object, ObjectKind, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
@@ -51,7 +52,7 @@ pub struct Image {
 
 /// Remembers what was found, for all runs of this process.
 pub fn cached<K: Ord, V: Clone>(
-    known: &Mutex<BTreeMap<K, V>>,
+    known: &Mutex<LiteMap<K, V>>,
     key: K,
     find: impl FnOnce() -> V,
 ) -> V {
@@ -60,7 +61,7 @@ pub fn cached<K: Ord, V: Clone>(
 
 /// `in_image` for a file of the real machine, which is read once.
 pub fn in_file(path: &Path, base: u64, patched: u32) -> Image {
-    static KNOWN: Mutex<BTreeMap<(PathBuf, u64, u32), Image>> = Mutex::new(BTreeMap::new());
+    static KNOWN: Mutex<LiteMap<(PathBuf, u64, u32), Image>> = Mutex::new(LiteMap::new());
     let read = || in_image(&std::fs::read(path).unwrap_or_default(), base, patched);
     cached(&KNOWN, (path.to_owned(), base, patched), read)
 }
@@ -90,7 +91,7 @@ pub fn in_image(bytes: &[u8], base: u64, patched: u32) -> Image {
 
 /// `in_library` for a file of the real machine, which is read at most once.
 pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
-    static KNOWN: Mutex<BTreeMap<(PathBuf, u32), Vec<u64>>> = Mutex::new(BTreeMap::new());
+    static KNOWN: Mutex<LiteMap<(PathBuf, u32), Vec<u64>>> = Mutex::new(LiteMap::new());
     let read = || {
         let mut magic = [0; 4];
         std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut magic)).ok()?;
@@ -110,7 +111,7 @@ pub fn in_generated(code: &[u8]) -> Vec<u64> {
 
 /// The instructions to patch in a library, as offsets in its file. Any other file has none.
 pub fn in_library(bytes: &[u8], patched: u32) -> Vec<u64> {
-    static KNOWN: Mutex<BTreeMap<(u64, u32), Vec<u64>>> = Mutex::new(BTreeMap::new());
+    static KNOWN: Mutex<LiteMap<(u64, u32), Vec<u64>>> = Mutex::new(LiteMap::new());
     let Some(file) = File::parse(bytes).ok().filter(|_| patched != 0) else { return Vec::new() };
     let find = || sites(&file, patched).iter().flatten().map(|site| site.offset).collect();
     cached(&KNOWN, (digest(bytes), patched), find)

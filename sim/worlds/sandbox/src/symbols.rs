@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use detsim_guest::protocol::LOAD_BIAS;
+use litemap::LiteMap;
 use object::{Object, ObjectKind, ObjectSection, ObjectSymbol, SymbolKind};
 
 use crate::pclntab::Table;
@@ -27,7 +28,7 @@ pub struct Symbols {
 impl Symbols {
     /// Those of a program, which are read once. There are none if it cannot be read.
     pub fn of(program: &Path) -> Arc<Symbols> {
-        static KNOWN: Mutex<BTreeMap<PathBuf, Arc<Symbols>>> = Mutex::new(BTreeMap::new());
+        static KNOWN: Mutex<LiteMap<PathBuf, Arc<Symbols>>> = Mutex::new(LiteMap::new());
         let read = || Symbols::read(&std::fs::read(program).ok()?);
         let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(

@@ -13,6 +13,7 @@ use detcd::report::{Level, LogLine};
 use detcd::storage::database::{PinId, SnapshotTask};
 use detcd::storage::log::LogWrite;
 use detcd::time::{Monotonic, Now};
+use litemap::LiteMap;
 
 use super::page::{Histogram, Page};
 
@@ -23,11 +24,11 @@ const LATE_HEARTBEAT: &str = "leader failed to send out heartbeat on time; took 
 pub(super) struct Background {
     heartbeat_interval: Duration,
     /// When each peer was last sent a heartbeat. Cleared when the role changes.
-    heartbeats: BTreeMap<MemberId, Monotonic>,
+    heartbeats: LiteMap<MemberId, Monotonic>,
     late_heartbeats: u64,
     hashing: BTreeMap<WorkId, Monotonic>,
     hashes: Histogram,
-    pinned: BTreeMap<PinId, Monotonic>,
+    pinned: LiteMap<PinId, Monotonic>,
     pins: Histogram,
     /// Snapshots that raft accepted and whose databases are not in place yet.
     installing: u64,

@@ -5,7 +5,6 @@ mod page;
 mod requests;
 mod transfers;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detcd::api::Code;
@@ -18,6 +17,7 @@ use detcd::planted::Defect;
 use detcd::report::LogLine;
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::{Monotonic, Now};
+use litemap::LiteMap;
 
 pub use self::page::{Histogram, Page};
 pub use self::transfers::Transfers;
@@ -31,11 +31,11 @@ use crate::tally::{Checked, MessageCounts, Tally};
 #[derive(Debug, Default)]
 pub struct Metrics {
     /// Started calls, by method.
-    started: BTreeMap<&'static str, u64>,
+    started: LiteMap<&'static str, u64>,
     /// Finished calls, by method and code.
-    calls: BTreeMap<Handled, u64>,
+    calls: LiteMap<Handled, u64>,
     /// Call latency by method, if calls are timed.
-    handling: BTreeMap<&'static str, Histogram>,
+    handling: LiteMap<&'static str, Histogram>,
     /// Time to write and sync the log.
     wal_fsync: Histogram,
     /// Time to commit the database.
@@ -47,9 +47,9 @@ pub struct Metrics {
     messages: Tally,
     /// Events sent to watchers.
     events: u64,
-    checks: BTreeMap<Checked, u64>,
+    checks: LiteMap<Checked, u64>,
     /// The last result of each check, by endpoint and name.
-    last_checks: BTreeMap<(&'static str, &'static str), bool>,
+    last_checks: LiteMap<(&'static str, &'static str), bool>,
     /// Defragmentations that are queued or running.
     defrags: Vec<DatabaseTaskId>,
     defrag: Histogram,
@@ -73,9 +73,9 @@ pub struct Traffic {
 /// Counters of the peer transport.
 #[derive(Debug, Default)]
 pub struct PeerCounts {
-    pub traffic: BTreeMap<MemberId, Traffic>,
+    pub traffic: LiteMap<MemberId, Traffic>,
     /// Posted messages that could not be decoded, by sender.
-    pub undecodable: BTreeMap<MemberId, u64>,
+    pub undecodable: LiteMap<MemberId, u64>,
     pub sent_snapshots: Transfers,
     pub received_snapshots: Transfers,
 }
@@ -127,7 +127,9 @@ impl Metrics {
         for path in method_paths(config.compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
             metrics.messages.of(path);
-            metrics.calls.extend(CODES.map(|(code, _)| ((path, code), 0)));
+            for (code, _) in CODES {
+                metrics.calls.insert((path, code), 0);
+            }
             metrics.handling.insert(path, Histogram::of_calls());
         }
         metrics
@@ -224,7 +226,7 @@ impl Metrics {
         &self,
         member: &Member,
         config: &Config,
-        (peers, round_trips): (&PeerCounts, &BTreeMap<MemberId, Histogram>),
+        (peers, round_trips): (&PeerCounts, &LiteMap<MemberId, Histogram>),
         now: Monotonic,
     ) -> String {
         let mut page = Page::default();
@@ -428,7 +430,7 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
     }
 }
 
-fn traffic(page: &mut Page, peers: &BTreeMap<MemberId, Traffic>) {
+fn traffic(page: &mut Page, peers: &LiteMap<MemberId, Traffic>) {
     let sent = "etcd_network_peer_sent_bytes_total";
     let received = "etcd_network_peer_received_bytes_total";
     page.family(sent, "counter", "Bytes to a peer.");

@@ -8,6 +8,7 @@ use detcd::config::{CompatVersion, Config};
 use detcd::id::{CallId, RequestId};
 use detcd::member::io::{Input, Note, Output, PeerCall, PeerCallError, Role};
 use detcd::time::Monotonic;
+use litemap::LiteMap;
 
 use super::page::{Histogram, Page};
 use crate::tally::{Tally, UNKNOWN_VERSION};
@@ -23,14 +24,14 @@ pub(super) struct Requests {
     /// The type and arrival of timed requests without a reply.
     pending: BTreeMap<RequestId, (&'static str, Monotonic)>,
     /// By success and type.
-    durations: BTreeMap<(bool, &'static str), Histogram>,
+    durations: LiteMap<(bool, &'static str), Histogram>,
     is_leader: bool,
     /// Unanswered promotions that arrived while this member led, from clients and from followers.
     client_promotions: BTreeSet<RequestId>,
     peer_promotions: BTreeSet<CallId>,
     promoted: u64,
     /// By reason.
-    not_promoted: BTreeMap<String, u64>,
+    not_promoted: LiteMap<String, u64>,
 }
 
 impl Requests {

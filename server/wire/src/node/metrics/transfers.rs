@@ -1,10 +1,10 @@
 //! Metrics of snapshot transfers between members.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detcd::id::MemberId;
 use detcd::time::Monotonic;
+use litemap::LiteMap;
 
 use super::page::{Histogram, Page};
 
@@ -12,10 +12,10 @@ use super::page::{Histogram, Page};
 #[derive(Debug, Default)]
 pub struct Transfers {
     /// The peer and the start of each, by the number of its request.
-    active: BTreeMap<u64, (MemberId, Monotonic)>,
-    in_flight: BTreeMap<MemberId, u64>,
-    succeeded: BTreeMap<MemberId, Histogram>,
-    failed: BTreeMap<Option<MemberId>, u64>,
+    active: LiteMap<u64, (MemberId, Monotonic)>,
+    in_flight: LiteMap<MemberId, u64>,
+    succeeded: LiteMap<MemberId, Histogram>,
+    failed: LiteMap<Option<MemberId>, u64>,
 }
 
 impl Transfers {

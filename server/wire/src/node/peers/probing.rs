@@ -1,7 +1,6 @@
 //! Probes peers every few seconds for round-trip time and clock drift, as etcd does. The results
 //! are used only for metrics and logs. Source: contract-cluster.md, section 5.6.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detcd::config::quote::span;
@@ -9,6 +8,7 @@ use detcd::id::MemberId;
 use detcd::report::{Level, LogLine};
 use detcd::time::{Monotonic, Now};
 use jiff::Timestamp;
+use litemap::LiteMap;
 use serde_json::Value;
 
 use super::{PeerConnections, PeerContext, Purpose, host_of};
@@ -63,9 +63,9 @@ struct Health {
 pub struct Prober {
     next_at: Monotonic,
     next_warning_at: Monotonic,
-    health: BTreeMap<(MemberId, usize), Health>,
+    health: LiteMap<(MemberId, usize), Health>,
     /// Samples of the average round-trip time, by peer.
-    pub round_trips: BTreeMap<MemberId, Histogram>,
+    pub round_trips: LiteMap<MemberId, Histogram>,
 }
 
 impl Prober {

@@ -1,7 +1,7 @@
 //! Starts workloads. They avoid the requests that trigger a server's known defects, so that those
 //! defects mask no other bug.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use detsim_judge::defects::{NEWEST_MINOR, Workaround};
 use detsim_language::ast::{Named, Target};
@@ -9,6 +9,7 @@ use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
 use detsim_world::options::KV;
 use detsim_world::options::Options;
+use litemap::LiteMap;
 
 use crate::run::registry::Registry;
 use crate::run::runner::Runner;
@@ -23,7 +24,7 @@ pub struct Workloads {
     /// The key prefixes of the workloads that write each element once.
     prefixes: BTreeSet<String>,
     /// How many workloads of each kind have begun.
-    rounds: BTreeMap<String, u64>,
+    rounds: LiteMap<String, u64>,
     /// The values of their `avoid=`.
     avoided: BTreeSet<String>,
 }

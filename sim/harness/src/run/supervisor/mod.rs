@@ -12,11 +12,12 @@ mod policy;
 mod probes;
 pub mod systemctl;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, Time};
+use litemap::LiteMap;
 
 use self::files::Loaded;
 pub use self::files::ReadLauncher;
@@ -34,7 +35,7 @@ const KUBELET_UNITS: [&str; 3] = ["kubelet", "containerd", "crio"];
 #[derive(Debug, Default)]
 pub struct Supervisors {
     pub read_launcher: Option<ReadLauncher>,
-    services: BTreeMap<MemberIndex, Service>,
+    services: LiteMap<MemberIndex, Service>,
     jobs: Jobs,
     /// The units other than etcd's that scripts have stopped, with their hosts.
     stopped_units: BTreeSet<(MemberIndex, String)>,

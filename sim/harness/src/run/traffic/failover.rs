@@ -4,10 +4,10 @@
 //! retries a write only if that was never sent, and a read after any `Unavailable`. Without
 //! keep-alives it does not notice a member that is paused or cut off, and neither does this.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_record::{Call, MemberIndex, Outcome, Time};
+use litemap::LiteMap;
 
 /// How long a client waits before it reconnects: gRPC's first backoff.
 const RECONNECT: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const UNAVAILABLE: [&str; 4] =
 #[derive(Debug, Default)]
 pub struct Failover {
     /// When each is tried again; `Time::NEVER` while an attempt is under way.
-    down: BTreeMap<MemberIndex, Time>,
+    down: LiteMap<MemberIndex, Time>,
     /// Spreads the requests of members that are down over the others.
     turn: usize,
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use detsim_kernel::disk::digest;
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
+use litemap::LiteMap;
 use object::{Object, ObjectSection};
 
 use crate::instructions::cached;
@@ -84,7 +85,7 @@ impl Line {
 impl Code {
     /// That of a program, which is read once.
     pub fn of(program: &Path) -> Arc<Code> {
-        static KNOWN: Mutex<BTreeMap<PathBuf, Arc<Code>>> = Mutex::new(BTreeMap::new());
+        static KNOWN: Mutex<LiteMap<PathBuf, Arc<Code>>> = Mutex::new(LiteMap::new());
         let read = || Code::read(&std::fs::read(program).ok()?, &Symbols::of(program));
         cached(&KNOWN, program.to_owned(), || Arc::new(read().unwrap_or_default()))
     }

@@ -16,6 +16,7 @@ use detsim_record::{
 };
 use detsim_servers::{Place, add_defaults, log, tls, tool};
 use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
+use litemap::LiteMap;
 
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
@@ -44,7 +45,7 @@ pub struct Member {
     /// The files that the script has put on it, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
     /// The parts of those that are in PEM.
-    pub pem_files: BTreeMap<String, PemFile>,
+    pub pem_files: LiteMap<String, PemFile>,
     /// The versions of the servers that it has run.
     pub servers: Vec<String>,
     /// The standard output of its last tool.

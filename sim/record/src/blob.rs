@@ -152,7 +152,7 @@ impl PartialEq for SmallBytes {
 impl Eq for SmallBytes {}
 
 impl Ord for SmallBytes {
-    #[inline]
+    // Not `#[inline]`, or the checkers would use a copy that is as unoptimized as they are.
     fn cmp(&self, other: &SmallBytes) -> Ordering {
         match (&self.0, &other.0) {
             (Layout::Inline(one), Layout::Inline(other)) => words(one).cmp(&words(other)),

@@ -149,7 +149,7 @@ fn case(text: &mut String, run: &RunSummary) {
     let _ = write!(
         text,
         "    <testcase classname=\"{class}\" name=\"seed {}\" time=\"{time}\"",
-        run.seed_label()
+        run.seed
     );
     let message = attribute(&run.explanation);
     match element(run.verdict) {

@@ -265,7 +265,7 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         for run in &group.runs {
             for other in run.also.iter().filter(|it| named.insert(*it)) {
                 let scenario = &run.scenario;
-                let seed = run.seed_label();
+                let seed = run.seed;
                 let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
             }
         }

@@ -55,20 +55,13 @@ pub struct Traits {
     passed: Sample,
     /// By signature.
     failed: BTreeMap<String, Sample>,
-    /// The seeds and signatures of the branches that failed.
-    branches: BTreeSet<(u64, String)>,
 }
 
 impl Traits {
-    /// Adds a run. Branches share the features of their seed, which has passed, so those that
-    /// pass do not count, and those that fail alike count once.
+    /// Adds a run.
     pub fn add(&mut self, run: &SeedResult) {
         let summary = &run.summary;
         let failure = summary.has_failed().then(|| summary.failure().to_owned());
-        let is_new = |failure| self.branches.insert((summary.seed, failure));
-        if summary.branch > 0 && !failure.clone().is_some_and(is_new) {
-            return;
-        }
         let sample = failure.map_or(&mut self.passed, |it| self.failed.entry(it).or_default());
         sample.runs += 1;
         let names = run.features.iter().chain(&run.goals).chain(&run.requests);
@@ -79,7 +72,7 @@ impl Traits {
 }
 
 /// The statistically significant features of each failure.
-pub fn shared(Traits { passed, failed, .. }: &Traits) -> Vec<Correlation<'_>> {
+pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
     let healthy = passed.runs;
     let passed = &passed.traits;
     let names: BTreeSet<&String> = failed.values().flat_map(|it| it.traits.keys()).collect();
@@ -212,13 +205,6 @@ mod tests {
     fn one_run_proves_nothing() {
         let mut runs = runs(|seed| if seed == 0 { vec!["nemesis pause"] } else { Vec::new() });
         runs.retain(|run| run.summary.seed % 10 != 0 || run.summary.seed == 0);
-        assert_eq!(shared(&traits(runs.clone())), []);
-        // Nor do the branches of one seed.
-        let failed = runs.remove(0);
-        for branch in 1..=20 {
-            let summary = RunSummary { branch, ..failed.summary.clone() };
-            runs.push(SeedResult { summary, ..failed.clone() });
-        }
         assert_eq!(shared(&traits(runs)), []);
     }
 }

@@ -146,7 +146,7 @@ fn failure(group: &Group<'_>) -> Markup {
                 p.rest {
                     "and " (rest.len()) " more:"
                     @for run in rest.iter().take(200) {
-                        " " a href=[run.page.as_deref().map(address)] { (run.seed_label()) }
+                        " " a href=[run.page.as_deref().map(address)] { (run.seed) }
                     }
                 }
             }
@@ -160,7 +160,7 @@ fn failed_runs(runs: &[&RunSummary]) -> Table {
     let numbers = ["seed", "operations", time.as_str()].map(Column::number);
     let mut table = Table::new(names.into_iter().chain(numbers));
     for run in runs {
-        let seed = Cell::from(run.seed_label()).link(run.page.as_deref());
+        let seed = Cell::from(run.seed.to_string()).link(run.page.as_deref());
         let simulated = seconds(run.simulated_ns, 1);
         table.row(cells![scenario(run), &run.world, seed, run.operations, simulated]);
     }
@@ -225,7 +225,7 @@ fn seeds(runs: &[&RunSummary], counts: &BTreeMap<Verdict, u64>) -> Markup {
             } @else {
                 @for run in runs {
                     a class=(run.verdict.name()) href=[run.page.as_deref().map(address)]
-                        title={ "seed " (run.seed_label()) ": " (run.verdict.name()) } {}
+                        title={ "seed " (run.seed) ": " (run.verdict.name()) } {}
                 }
             }
         }
@@ -249,7 +249,7 @@ fn slowest(runs: &[RunSummary]) -> Markup {
         table.row(cells![
             scenario(run),
             &run.world,
-            run.seed_label(),
+            run.seed,
             Cell::from(run.verdict.name()).class(run.verdict.name()),
             seconds(run.cpu_ns, 2),
             seconds(run.simulated_ns, 1),

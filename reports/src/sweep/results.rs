@@ -11,7 +11,7 @@ use crate::obligations::{Counts, Totals};
 use detsim_results::code::CodeCoverage;
 use detsim_results::run_summary::RunSummary;
 
-/// The result of one seed, or of a branch of it.
+/// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
     /// Its run.
@@ -53,11 +53,10 @@ pub(super) struct FeatureTally {
     pub cpu_ns: u64,
 }
 
-/// The runs of a sweep. The sums do not depend on the order in which seeds are added. Branches are
-/// not independent samples, so features, goals, requests and obligations leave them out.
+/// The runs of a sweep. The sums do not depend on the order in which seeds are added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Results {
-    /// All runs, with the branches.
+    /// All runs.
     pub runs: Vec<RunSummary>,
     /// The goals that were reached.
     pub goals: Reached,
@@ -79,24 +78,19 @@ impl Results {
     pub fn add(&mut self, run: SeedResult) {
         self.traits.add(&run);
         self.repeated += u64::from(run.repeated);
-        let SeedResult { mut summary, features, goals, subjects, requests, obligations, .. } = run;
-        if summary.branch == 0 {
-            self.goals.add(&summary, &goals);
-            self.requests.add(&summary, &requests);
-            self.obligations.add(&obligations);
-            for (profile, is_reached) in subjects {
-                let (reached, seeds) = self.subjects.entry(profile).or_default();
-                (*reached, *seeds) = (*reached + u64::from(is_reached), *seeds + 1);
-            }
-            for feature in features {
-                let tally = self.features.entry(feature).or_default();
-                tally.seeds += 1;
-                tally.failed += u64::from(summary.has_failed());
-                tally.cpu_ns += summary.cpu_ns;
-            }
-        } else if !summary.has_failed() {
-            // They would repeat those of its seed.
-            summary.remarks = Vec::new();
+        let SeedResult { summary, features, goals, subjects, requests, obligations, .. } = run;
+        self.goals.add(&summary, &goals);
+        self.requests.add(&summary, &requests);
+        self.obligations.add(&obligations);
+        for (profile, is_reached) in subjects {
+            let (reached, seeds) = self.subjects.entry(profile).or_default();
+            (*reached, *seeds) = (*reached + u64::from(is_reached), *seeds + 1);
+        }
+        for feature in features {
+            let tally = self.features.entry(feature).or_default();
+            tally.seeds += 1;
+            tally.failed += u64::from(summary.has_failed());
+            tally.cpu_ns += summary.cpu_ns;
         }
         // The original lies among the freed blocks of its run, whose pages it would keep resident.
         self.runs.push(summary.clone());
@@ -107,20 +101,10 @@ impl Results {
         self.runs.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
     }
 
-    /// The runs that are not branches.
-    pub(super) fn seeds(&self) -> impl Iterator<Item = &RunSummary> {
-        self.runs.iter().filter(|run| run.branch == 0)
-    }
-
-    /// How many runs are branches.
-    pub(super) fn branches(&self) -> u64 {
-        (self.runs.len() - self.seeds().count()) as u64
-    }
-
     /// Seeds per core-hour, based on CPU time so far; `None` if none was measured.
     pub(super) fn per_core_hour(&self) -> Option<u64> {
         let cost: u64 = self.runs.iter().map(|run| run.cpu_ns).sum();
-        let hour = 3_600_000_000_000_u128 * self.seeds().count() as u128;
+        let hour = 3_600_000_000_000_u128 * self.runs.len() as u128;
         (cost > 0).then(|| (hour / u128::from(cost)) as u64)
     }
 
@@ -128,7 +112,7 @@ impl Results {
     /// outcome; 0 if none did.
     pub(super) fn last_new_coverage(&self) -> usize {
         let last = self.goals.newest().max(self.requests.newest());
-        self.seeds().filter(|run| Some((run.seed, run.scenario.as_str())) <= last).count()
+        self.runs.iter().filter(|run| Some((run.seed, run.scenario.as_str())) <= last).count()
     }
 }
 

@@ -54,9 +54,6 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     if let Some(rate) = results.per_core_hour() {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
-    if let count @ 1.. = results.branches() {
-        let _ = writeln!(text, "{count} of {runs} branched off an earlier run");
-    }
     if results.repeated > 0 {
         let _ = writeln!(text, "{} of {runs} repeated to check determinism", results.repeated);
     }
@@ -69,7 +66,7 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     text.push_str(&results.requests.summary(&coverage.requested));
     text.push_str(&results.obligations.listing(&coverage.rules).summary());
     let learned = results.last_new_coverage();
-    let seeds = results.seeds().count();
+    let seeds = results.runs.len();
     if learned < seeds {
         let _ = writeln!(text, "no new coverage in the last {} of {seeds} seeds", seeds - learned);
     }
@@ -128,8 +125,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     let never = reached.iter().filter(|(_, count)| *count == 0).map(|(aim, _)| aim.name);
     let obligations = results.obligations.listing(&coverage.rules);
     let mut line = serde_json::json!({
-        "seeds": results.seeds().map(|run| run.seed).collect::<BTreeSet<_>>().len(),
-        "branches": results.branches(),
+        "seeds": results.runs.iter().map(|run| run.seed).collect::<BTreeSet<_>>().len(),
         "seeds_per_core_hour": results.per_core_hour(),
         "learned_until_seed_number": results.last_new_coverage(),
         "repeated": results.repeated,
@@ -159,10 +155,6 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
 /// The page of a sweep.
 pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut more = Vec::new();
-    if let count @ 1.. = results.branches() {
-        more.push(("seeds", grouped(results.seeds().count() as u64)));
-        more.push(("branches", grouped(count)));
-    }
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
     more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
     more.push(("seeds until the last new coverage", grouped(results.last_new_coverage() as u64)));
@@ -174,7 +166,7 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
             summary { "Coverage: goals, features and requests" }
             @for line in caveats(results, coverage) { p.rest { (line) } }
             div.pair {
-                (goals(&reached(results, &coverage.goals), results.seeds().count()))
+                (goals(&reached(results, &coverage.goals), results.runs.len()))
                 (features(results))
             }
             (results.requests.section(&coverage.requested))
@@ -305,16 +297,6 @@ mod tests {
     fn the_order_in_which_runs_finish_changes_no_figure() {
         let backwards = swept().into_iter().rev().collect();
         assert_eq!(json(&backwards, &coverage()), json(&runs(), &coverage()));
-    }
-
-    #[test]
-    fn the_page_counts_branches_apart_from_seeds() {
-        assert!(!page("", &runs(), &coverage()).contains("<dt>branches"));
-        let mut runs = swept();
-        runs[0].summary.branch = 1;
-        let text = page("", &runs.into_iter().collect(), &coverage());
-        assert!(text.contains("<dt>seeds</dt><dd>2</dd></div><div><dt>branches</dt><dd>1<"));
-        assert!(text.contains("<td>nemesis kill</td><td class=\"n\">2<"));
     }
 
     #[test]

@@ -277,8 +277,6 @@ pub struct DiskTransition {
     pub member: MemberIndex,
     /// The two kinds: `install after receive snapshot`.
     pub name: String,
-    /// How many writes, syncs and changes of names the job makes.
-    pub operations: u64,
 }
 
 /// A member began to serve clients: it knows its cluster, and has published itself.

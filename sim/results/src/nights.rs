@@ -37,7 +37,7 @@ pub struct Night {
     pub next_seed: u64,
     /// How many seeds were run.
     pub seeds: u64,
-    /// The number of runs of each test, without branches and skipped runs.
+    /// The number of runs of each test, without skipped runs.
     pub tests: BTreeMap<String, u64>,
     /// CPU time of all runs, without that of the process world's servers.
     pub cpu_ns: u64,

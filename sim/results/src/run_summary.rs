@@ -17,9 +17,6 @@ pub struct RunSummary {
     pub scenario: String,
     /// The seed.
     pub seed: u64,
-    /// The number that a sweep gave to this branch of the seed; 0 for the seed's own run.
-    #[serde(default)]
-    pub branch: u64,
     /// The world.
     pub world: String,
     /// The real servers with their versions: `etcd 3.6.18`.
@@ -188,7 +185,6 @@ impl RunSummary {
         RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
-            branch: 0,
             world: run.world.clone(),
             has_server_logs: !servers.is_empty() && !run.evidence.logs.is_empty(),
             servers,
@@ -253,16 +249,8 @@ impl RunSummary {
     }
 
     /// Identifies the run within a sweep, and orders runs by seed.
-    pub fn key(&self) -> (u64, u64, &str) {
-        (self.seed, self.branch, &self.scenario)
-    }
-
-    /// The seed, with the branch if there is one: `7`, `7 branch 31`.
-    pub fn seed_label(&self) -> String {
-        match self.branch {
-            0 => self.seed.to_string(),
-            branch => format!("{} branch {branch}", self.seed),
-        }
+    pub fn key(&self) -> (u64, &str) {
+        (self.seed, &self.scenario)
     }
 
     /// Whether the verdict is worse than a pass.

@@ -56,8 +56,7 @@ pub struct Counted<T> {
 
 impl<T> Counted<T> {
     fn of(item: T, runs: &[&RunSummary]) -> Option<Counted<T>> {
-        // A seed alone does not replay a branch.
-        let first = runs.iter().min_by_key(|run| (run.branch > 0, run.key()))?;
+        let first = runs.iter().min_by_key(|run| run.key())?;
         let scenario = first.scenario.clone();
         let seed = first.seed;
         Some(Counted { item, runs: runs.len() as u64, scenario, seed })

@@ -13,7 +13,6 @@ use detsim::capability::Capabilities;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value};
 use detsim::loop_world::CAPABILITIES;
-use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::Usage;
 use detsim_campaign::job::simulate;
@@ -25,7 +24,6 @@ use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 
 use super::planted;
-use crate::commands::sweep;
 
 /// How to sweep for defects.
 #[derive(Args, Debug)]
@@ -33,15 +31,11 @@ pub struct SearchArgs {
     /// The seeds of `--sweep`.
     #[arg(long, value_name = "A..B", default_value = "1..", requires = "sweep")]
     seeds: Seeds,
-    /// The share of the CPU time that `--sweep` spends on branches.
-    #[arg(long, value_name = "SHARE", default_value = "0%", requires = "sweep")]
-    #[arg(value_parser = sweep::branch_share)]
-    branches: u32,
 }
 
 /// The progress of the search for one defect.
 struct Search {
-    explorer: Explorer<RangeInclusive<u64>>,
+    seeds: RangeInclusive<u64>,
     is_found: bool,
     runs: u64,
     cpu: Duration,
@@ -49,28 +43,23 @@ struct Search {
 
 impl Search {
     fn new(how: &SearchArgs) -> Search {
-        let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
-        let explorer = Explorer::new(how.seeds.iter(), swarm, how.branches);
-        Search { explorer, is_found: false, runs: 0, cpu: Duration::ZERO }
+        Search { seeds: how.seeds.iter(), is_found: false, runs: 0, cpu: Duration::ZERO }
     }
 
-    fn next(&mut self) -> Option<Trial> {
-        if self.is_found { None } else { self.explorer.next() }
+    fn next(&mut self) -> Option<u64> {
+        if self.is_found { None } else { self.seeds.next() }
     }
 
     /// Takes note of a run, and reports the first that shows the defect.
-    fn observe(&mut self, defect: &str, trial: &Trial, record: &RunRecord, is_found: bool) {
-        self.explorer.observe(trial, record);
+    fn observe(&mut self, defect: &str, record: &RunRecord, is_found: bool) {
         self.runs += 1;
         self.cpu += Duration::from_nanos(record.cpu_ns);
         if is_found && !self.is_found {
             self.is_found = true;
-            let branch = trial.transition.as_ref().map(|name| format!(", branch at {name}"));
-            let branch = branch.unwrap_or_default();
             let signature = &record.signature;
-            let seed = trial.seed;
+            let seed = record.seed;
             let effort = self.effort();
-            println!("{defect:28} found by {signature} with seed {seed}{branch}, {effort}");
+            println!("{defect:28} found by {signature} with seed {seed}, {effort}");
         }
     }
 
@@ -95,10 +84,12 @@ pub(crate) fn test(selected: &[String], budget: Duration, how: &SearchArgs) -> R
         round.find_map(|defect| Some((defect, lock(&searches[defect]).next()?)))
     });
     let controls = Mutex::default();
-    let work = |(defect, trial): (usize, Trial)| {
-        let record = simulate(&with(&defects[defect], &trial), trial.seed);
-        let is_found = record.verdict >= Verdict::Unmet && passes(&trial, &controls);
-        lock(&searches[defect]).observe(&defects[defect], &trial, &record, is_found);
+    let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
+    let work = |(defect, seed): (usize, u64)| {
+        let plain = Loaded::generated(swarm.draw(seed).script);
+        let record = simulate(&with(&defects[defect], &plain), seed);
+        let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
+        lock(&searches[defect]).observe(&defects[defect], &record, is_found);
     };
     Workers::default().begin(Goal::within(budget)).run(all, work, |(), _| {});
     let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
@@ -114,20 +105,19 @@ fn defects(selected: &[String]) -> Result<Vec<String>, Usage> {
     Library::find().select(selected)?.iter().map(planted::defect_of).collect()
 }
 
-/// Whether a run passes without any defect. `known` has the earlier answers, by scenario.
-fn passes(trial: &Trial, known: &Mutex<BTreeMap<String, bool>>) -> bool {
-    let text = trial.drawn.script.to_string();
-    if let Some(known) = lock(known).get(&text) {
+/// Whether a seed's scenario passes without any defect. `known` has the earlier answers, by seed.
+fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> bool {
+    if let Some(known) = lock(known).get(&seed) {
         return *known;
     }
-    let record = simulate(&Loaded::generated(trial.drawn.script.clone()), trial.seed);
-    *lock(known).entry(text).or_insert(record.verdict == Verdict::Passed)
+    let record = simulate(scenario, seed);
+    *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)
 }
 
 /// A run's generated scenario with a defect planted.
-fn with(defect: &str, trial: &Trial) -> Loaded {
+fn with(defect: &str, scenario: &Loaded) -> Loaded {
     let planted = Settings(vec![("planted".to_owned(), Value::Text(defect.to_owned()))]);
-    Loaded::generated(trial.drawn.script.before_cluster(Statement::Option(planted)))
+    scenario.drawn(scenario.script.before_cluster(Statement::Option(planted)))
 }
 
 fn summary(defects: &[String], searches: &[Search]) -> String {

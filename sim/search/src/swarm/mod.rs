@@ -8,7 +8,6 @@
 pub mod apps;
 mod compose;
 mod describe;
-pub mod explorer;
 mod fit;
 pub mod goals;
 mod limits;
@@ -105,8 +104,6 @@ pub struct Drawn {
     pub features: Vec<String>,
     /// The names of its profiles, each with its subject. It loses those that its world cannot run.
     pub profiles: Vec<(String, Subject)>,
-    /// Which of its `run` statements is the fault phase, counting from 0.
-    pub fault_phase: Option<usize>,
 }
 
 /// What scenarios are drawn for.
@@ -265,8 +262,6 @@ impl Swarm {
         statements.extend(self.anchor(&flag_features, &nemeses));
         statements.extend(given.procedure.into_iter().chain(given.requests));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
-        let runs = statements.iter().filter(|it| matches!(it, Statement::Run(_)));
-        let fault_phase = (phases > 0).then(|| runs.count());
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
         statements.extend(self.ending(streams, &given.without));
@@ -277,7 +272,7 @@ impl Swarm {
         features.extend(profiles.iter().map(|profile| format!("about {}", profile.name)));
         features.extend(self.features_of(&Options::of(&script, seed).settings));
         let profiles = profiles.iter().map(|it| (it.name.clone(), it.subject.clone())).collect();
-        Drawn { script, features, profiles, fault_phase }
+        Drawn { script, features, profiles }
     }
 
     /// The features among a run's options.

@@ -121,21 +121,14 @@ fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
 
 #[test]
 fn faults_last_as_long_as_asked() {
-    for seed in 1..=50 {
-        let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
-        let lineup = lineup::of(seed, &LONG);
-        let Some(nth) =
-            drawn.fault_phase.filter(|_| lineup.turns.iter().any(|it| it.profile.part.is_some()))
-        else {
-            continue;
-        };
-        let mut runs = drawn.script.statements().filter(|it| matches!(it.1, Statement::Run(_)));
-        assert_eq!(
-            runs.nth(nth).unwrap().1,
-            &Statement::Run(Duration::from_secs(10)),
-            "seed {seed}"
-        );
-    }
+    let faults = Duration::from_secs(17);
+    let with_fault_phase = (1..=50).filter(|seed| {
+        let script = Swarm { faults, ..simulated() }.draw(*seed).script;
+        script.statements().any(|(_, statement)| *statement == Statement::Run(faults))
+    });
+    // The other seeds have profiles that need more time, or that script their own faults.
+    let count = with_fault_phase.count();
+    assert!(count >= 20, "only {count} of 50 scenarios inject faults for 17 s");
 }
 
 #[test]

@@ -135,14 +135,13 @@ impl Archive {
     }
 
     fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
-        let (seed, branch, scenario) = run.summary.key();
-        let key = key(seed, branch, scenario);
+        let (seed, scenario) = run.summary.key();
+        let key = key(seed, scenario);
         // These would be most of the archive, and only the night's report needs them.
         let (requests, obligations) = Default::default();
         let mut kept = SeedResult { requests, obligations, ..run };
         if !kept.summary.has_failed() {
             kept.script.clear();
-            kept.features.retain(|_| branch == 0);
         }
         let value = serde_json::to_vec(&StoredRun { night: Some(night), run: kept })?;
         self.database.open_tree(SEEDS)?.insert(key, value)?;
@@ -162,8 +161,9 @@ impl Archive {
     }
 }
 
-fn key(seed: u64, branch: u64, scenario: &str) -> Vec<u8> {
-    [&seed.to_be_bytes()[..], &branch.to_be_bytes(), scenario.as_bytes()].concat()
+/// The zeros keep the layout of version 0.2.0, which numbered variations of a seed there.
+fn key(seed: u64, scenario: &str) -> Vec<u8> {
+    [&seed.to_be_bytes()[..], &[0; 8], scenario.as_bytes()].concat()
 }
 
 /// The latest run of a scenario with a seed in the archive in `folder`, and its night.
@@ -197,11 +197,11 @@ pub fn find_run(folder: &Path, scenario: &str, seed: u64) -> Result<(Night, Seed
     Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(folder))))
 }
 
-/// The runs of all scenarios with a seed, without their branches.
+/// The runs of all scenarios with a seed.
 fn runs_of_seed(folder: &Path, seed: u64) -> io::Result<Vec<StoredRun>> {
     let _lock = lock(folder)?;
     let seeds = open_database(folder)?.open_tree(SEEDS)?;
-    let values = seeds.scan_prefix(key(seed, 0, "")).values();
+    let values = seeds.scan_prefix(key(seed, "")).values();
     values.map(|value| Ok(serde_json::from_slice(&value?)?)).collect()
 }
 
@@ -312,13 +312,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_runs_are_forgotten_with_their_branches_and_nights_are_not() {
+    fn old_runs_are_forgotten_and_nights_are_not() {
         let location = std::env::temp_dir().join(format!("detsim-forget-{}", std::process::id()));
         let archive = Archive::open(&location).unwrap();
-        let runs =
-            [("a", 6, 0), ("a", 7, 0), ("b", 7, 0), ("a", 6, 301)].map(|(name, seed, branch)| {
-                SeedResult::of(RunSummary { branch, ..RunSummary::of(&RunRecord::of(name, seed)) })
-            });
+        let runs = [("a", 6), ("a", 7), ("b", 7), ("b", 6)]
+            .map(|(name, seed)| SeedResult::of(RunSummary::of(&RunRecord::of(name, seed))));
         // The second night repeats an old seed, as it does for a plan.
         for (number, first_seed, runs, left) in [(1, 6, &runs[..], 4), (2, 7, &runs[..1], 3)] {
             let runs = |keep: &mut dyn FnMut(_)| {

@@ -23,7 +23,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         if run.verdict == Verdict::Skipped {
             skipped.entry(test.clone()).or_insert((0, &run.explanation)).0 += 1;
         }
-        *night.tests.entry(test).or_default() += u64::from(run.branch == 0 && !run.was_skipped());
+        *night.tests.entry(test).or_default() += u64::from(!run.was_skipped());
         seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
     }
     night.environment.clone_from(&recorder.head.environment);

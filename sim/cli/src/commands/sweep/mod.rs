@@ -12,7 +12,6 @@ mod suite;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
@@ -22,7 +21,6 @@ use detsim::language::ast::Statement;
 use detsim::language::value::{show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
-use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
 use detsim_campaign::job::{Job, run_in, run_within};
@@ -30,7 +28,6 @@ use detsim_campaign::library::{Form, Loaded};
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::{Goal, rough_duration};
 use detsim_campaign::seeds::Seeds;
-use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Usage, interrupt};
 use detsim_record::words::counted;
@@ -132,18 +129,6 @@ impl Sweep {
     }
 }
 
-/// Parses the value of `--branches`.
-///
-/// # Errors
-///
-/// If it is no percentage below 100.
-pub fn branch_share(text: &str) -> Result<u32, Usage> {
-    match share(text)? {
-        share @ ..10_000 => Ok(share),
-        _ => Err(Usage("expected less than 100%, so that some time is left for new seeds".into())),
-    }
-}
-
 /// Runs a sweep and reports the results.
 ///
 /// # Errors
@@ -212,7 +197,8 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Campaig
 
 /// One run of a sweep.
 enum Task<'a> {
-    Generated(Trial),
+    /// The scenario that this seed generates.
+    Generated(u64),
     Given(Job<'a>),
     /// A built-in scenario, on a patched server.
     BuiltIn(Job<'a>),
@@ -228,21 +214,17 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
-    let explorer = Mutex::new(Explorer::new(generated, suite.swarm.clone(), suite.branches));
     let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all =
         shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
-    // The numbers of branches and of built-in scenarios are not known in advance.
-    let runs = all
-        .filter(|_| suite.branches == 0 && suite.base.is_none())
-        .map(|it| it.saturating_sub(done.len() as u64));
+    // The number of built-in scenarios is not known in advance.
+    let runs = all.filter(|_| suite.base.is_none()).map(|it| it.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: command.budget(), least: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
-    let mut tasks =
-        in_turns(given.flatten().filter(left), std::iter::from_fn(|| lock(&explorer).next()));
+    let mut tasks = in_turns(given.flatten().filter(left), generated);
     let base = suite.base.as_ref().filter(|_| suite.generates && shard.is_first());
     let share = command.budget().map_or(Duration::MAX, |it| it / BUILT_IN_ONE_IN);
     let built_in =
@@ -255,7 +237,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
     let work = |task| {
         let (swept, record) =
             sweep_one(&task, suite, profile.as_deref(), command.check_determinism);
-        let counts = observe(&task, &record, suite, &explorer);
+        let counts = observe(&task, &record, suite);
         let selected = swept.summary.has_failed() || is_json;
         counts.then(|| (swept, selected.then(|| Box::new(record))))
     };
@@ -277,14 +259,9 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
 }
 
 /// Takes note of a run for the choice of later ones. Returns whether it belongs in the results.
-fn observe(
-    task: &Task<'_>,
-    record: &RunRecord,
-    suite: &Suite,
-    explorer: &Mutex<Explorer<impl Iterator<Item = u64>>>,
-) -> bool {
+fn observe(task: &Task<'_>, record: &RunRecord, suite: &Suite) -> bool {
     match task {
-        Task::Generated(trial) => lock(explorer).observe(trial, record),
+        Task::Generated(_) => {}
         Task::Given(job) => suite.observe(job.scenario, record.verdict),
         Task::BuiltIn(job) => return suite.base.iter().all(|it| it.counts(job.scenario, record)),
     }
@@ -294,7 +271,7 @@ fn observe(
 /// Both kinds of runs, in the order of their seeds.
 fn in_turns<'a>(
     given: impl Iterator<Item = Job<'a>>,
-    mut generated: impl Iterator<Item = Trial>,
+    mut generated: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = Task<'a>> {
     let mut given = given.peekable();
     let mut reached = 0;
@@ -302,9 +279,9 @@ fn in_turns<'a>(
         if let Some(job) = given.next_if(|job| job.seed <= reached) {
             return Some(Task::Given(job));
         }
-        let Some(trial) = generated.next() else { return given.next().map(Task::Given) };
-        reached = reached.max(trial.seed);
-        Some(Task::Generated(trial))
+        let Some(seed) = generated.next() else { return given.next().map(Task::Given) };
+        reached = seed;
+        Some(Task::Generated(seed))
     })
 }
 
@@ -317,26 +294,26 @@ fn sweep_one(
     check_per_10k: u32,
 ) -> (SeedResult, RunRecord) {
     let generated;
-    let (job, branch, (features, profiles), mut script) = match task {
+    let (job, (features, profiles), mut script) = match task {
         Task::Given(job) if job.scenario.is_profile() => {
             let drawn = suite.draw(job.scenario, job.seed);
             generated = job.scenario.drawn(drawn.script);
             let job = Job { scenario: &generated, ..*job };
-            (job, 0, (drawn.features, drawn.profiles), generated.text())
+            (job, (drawn.features, drawn.profiles), generated.text())
         }
         Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
-            (*job, 0, Default::default(), job.scenario.text())
+            (*job, Default::default(), job.scenario.text())
         }
-        Task::Given(job) => (*job, 0, Default::default(), String::new()),
+        Task::Given(job) => (*job, Default::default(), String::new()),
         Task::BuiltIn(job) => {
             let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
-            (*job, 0, Default::default(), script.to_string())
+            (*job, Default::default(), script.to_string())
         }
-        Task::Generated(Trial { seed, drawn, branch, .. }) => {
-            generated = Loaded::generated(drawn.script.clone());
+        Task::Generated(seed) => {
+            let drawn = suite.swarm.draw(*seed);
+            generated = Loaded::generated(drawn.script);
             let job = Job { scenario: &generated, seed: *seed };
-            let script = &generated.script;
-            (job, *branch, (drawn.features.clone(), drawn.profiles.clone()), script.to_string())
+            (job, (drawn.features, drawn.profiles), generated.text())
         }
     };
     let choice = suite.choice.of(&job.scenario.name);
@@ -363,24 +340,17 @@ fn sweep_one(
         compare(&mut record, job.scenario, choice);
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
-    let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
+    let mut summary = RunSummary::of(&record);
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
-    summary.command = match branch {
-        0 => replay_command(&apps::as_file(job.scenario, profile), &record, choice),
-        // A branch replays from its scenario's file, which is written if it fails.
-        _ => String::new(),
-    };
+    summary.command = replay_command(&apps::as_file(job.scenario, profile), &record, choice);
     let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
-    // Branches are many, and only those that fail count in any statistic.
-    if branch == 0 || swept.summary.has_failed() {
-        swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
-        swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
-        swept.obligations = Counts::of(&record);
-        let reached = |(name, it): (String, Subject)| {
-            Some((name.replace(' ', "-"), has_reached(&it, suite, &swept.goals, &lines)?))
-        };
-        swept.subjects = profiles.into_iter().filter_map(reached).collect();
-    }
+    swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
+    swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
+    swept.obligations = Counts::of(&record);
+    let reached = |(name, it): (String, Subject)| {
+        Some((name.replace(' ', "-"), has_reached(&it, suite, &swept.goals, &lines)?))
+    };
+    swept.subjects = profiles.into_iter().filter_map(reached).collect();
     (swept, record)
 }
 

@@ -121,7 +121,6 @@ impl SweepRecorder {
         // The seed alone reproduces only its own scenario, as it is simulated by default.
         let needs_file = is_generated
             && (self.head.faults != show_duration(LONG.faults)
-                || run.branch > 0
                 || !record.history.apps.is_empty()
                 || self.head.world != LOOP
                 || record.environment.is_some());

@@ -2,8 +2,8 @@
 //! finished seed. It can be resumed, even after a crash in mid-line. If a seed has two lines, the
 //! later wins. A final line marks the sweep as complete.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -215,7 +215,6 @@ impl StateFile {
         let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
         let mut runs = Distinct::default();
-        let mut branched = BTreeSet::new();
         let mut logs = Vec::new();
         for folder in folders {
             let path = folder.join(NAME);
@@ -223,11 +222,7 @@ impl StateFile {
                 let what = format!("{} is not a sweep folder: it has no {NAME}", shown(folder));
                 return Err(Usage(what));
             }
-            let mut seeds = BTreeSet::new();
-            let done = read(&path, |run| {
-                seeds.extend((run.summary.branch > 0).then_some(run.summary.seed));
-                runs.add(run);
-            })?;
+            let done = read(&path, |run| runs.add(run))?;
             parts.push(done.head.shard);
             // A night has more to do after its sweep.
             let is_finished = done.is_finished && !folder.join(Campaign::UNFINISHED).exists();
@@ -240,11 +235,6 @@ impl StateFile {
                 )));
             }
             first.demands.add(done.head.demands);
-            // Each sweep numbers its branches and names their files by itself.
-            if let Some(seed) = seeds.into_iter().find(|seed| !branched.insert(*seed)) {
-                let what = format!("an earlier sweep also has branches of seed {seed}");
-                return Err(Usage(format!("{} cannot be merged: {what}", shown(folder))));
-            }
             logs.push((path, done.lines));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
@@ -287,15 +277,15 @@ impl StateFile {
 #[derive(Default)]
 struct Distinct {
     results: Results,
-    /// By scenario, then by seed and branch: where the run is in the results.
-    indexes: BTreeMap<String, BTreeMap<(u64, u64), usize>>,
+    /// By scenario, then by seed: where the run is in the results.
+    indexes: BTreeMap<String, BTreeMap<u64, usize>>,
 }
 
 impl Distinct {
     /// Two lines of one run differ only in their summaries.
     fn add(&mut self, run: SeedResult) {
         let indexes = self.indexes.entry(run.summary.scenario.clone()).or_default();
-        match indexes.entry((run.summary.seed, run.summary.branch)) {
+        match indexes.entry(run.summary.seed) {
             Entry::Occupied(index) => self.results.runs[*index.get()] = run.summary,
             Entry::Vacant(index) => {
                 index.insert(self.results.runs.len());
@@ -420,19 +410,6 @@ mod tests {
         for folder in [one, other, all, strange] {
             std::fs::remove_dir_all(&folder).unwrap();
         }
-    }
-
-    #[test]
-    fn sweeps_that_branch_from_the_same_seed_are_not_merged() {
-        let one = folder("branched");
-        let all = folder("branched-twice");
-        let mut run = swept(1);
-        run.summary.branch = 4;
-        begin(&one).add(&run).unwrap();
-        let into = Folder::open(Some(&all), "sweep").unwrap();
-        let refusal = StateFile::merge(&[one.clone(), one.clone()], &into).unwrap_err().0;
-        assert!(refusal.ends_with("also has branches of seed 1"), "{refusal}");
-        std::fs::remove_dir_all(one).unwrap();
     }
 
     #[test]

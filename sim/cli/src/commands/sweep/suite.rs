@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
-use detsim::capability::Capability;
 use detsim::run::{Options, planned_seed};
 use detsim::swarm::{Drawn, Swarm};
 use detsim_campaign::Usage;
@@ -18,10 +17,10 @@ use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::Choice;
 use detsim_record::Verdict;
 
+use super::NAME;
 use super::apps::AppArgs;
 use super::base::Base;
 use super::code::{CodeArgs, Meter};
-use super::{NAME, branch_share};
 use crate::args::{DemandArgs, WorldArgs, time};
 use crate::commands::shrink::AutoShrinkArgs;
 
@@ -55,10 +54,6 @@ pub struct SuiteArgs {
     /// `14370,18667`, or `all`.
     #[arg(long, value_name = "DEFECTS")]
     pub reproduce: Option<String>,
-    /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
-    /// and crashes a member during a rare kind of disk work.
-    #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
-    pub branches: u32,
     #[command(flatten)]
     pub code: CodeArgs,
     #[command(flatten)]
@@ -81,8 +76,6 @@ pub struct Suite {
     pub(super) meter: Option<Meter>,
     /// The server without its patch, if that is given.
     pub(super) base: Option<Base>,
-    /// The share of the CPU time for branches, of 10,000.
-    pub(super) branches: u32,
     /// What generates scenarios around each of the named profiles, in that profile's world.
     swarms: BTreeMap<String, Swarm>,
     /// How often each scenario was skipped; `None` once it has run.
@@ -146,25 +139,8 @@ impl Suite {
             .as_ref()
             .map(|it| Base::new(it, &choice, swarm.accept.as_deref()))
             .transpose()?;
-        let branches = options.branches;
-        if branches > 0 && !(generates && swarm.capabilities.has(Capability::Internals)) {
-            return Err(Usage(
-                "--branches needs the scenario `swarm` in the loop world".to_owned(),
-            ));
-        }
         let skips = Mutex::default();
-        Ok(Suite {
-            generates,
-            scenarios,
-            choice,
-            swarm,
-            demands,
-            meter,
-            base,
-            branches,
-            swarms,
-            skips,
-        })
+        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, base, swarms, skips })
     }
 
     /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
@@ -181,7 +157,7 @@ impl Suite {
             Form::Choices(template) => template.of_seed(seed),
             Form::Fixed | Form::Drawn => scenario.script.clone(),
         };
-        Drawn { script, features: Vec::new(), profiles: Vec::new(), fault_phase: None }
+        Drawn { script, features: Vec::new(), profiles: Vec::new() }
     }
 
     /// The runs of the scenarios that name their seed.

@@ -7,7 +7,6 @@ use detsim_record::Severity;
 
 use detsim::trace::TraceHasher;
 use detsim_campaign::binary;
-use detsim_campaign::job::simulate;
 use detsim_reports::summary;
 
 use super::*;
@@ -15,13 +14,7 @@ use super::*;
 /// The result of a seed with a short fault phase.
 pub fn swept(seed: u64) -> SeedResult {
     let suite = Suite::new(&command(&["--faults", "1s"]).suite).expect("it names nothing");
-    sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, None, 0).0
-}
-
-fn runs_of(arguments: &[&str]) -> Vec<RunSummary> {
-    let command = command(arguments);
-    let suite = Suite::new(&command.suite).expect("it names nothing");
-    execute(&command, &suite).expect("its folder is new").0.results.runs
+    sweep_one(&Task::Generated(seed), &suite, None, 0).0
 }
 
 fn command(arguments: &[&str]) -> Sweep {
@@ -67,28 +60,6 @@ fn check_determinism_takes_a_percentage_and_defaults_to_one_percent() {
     assert_eq!(command(&["--check-determinism"]).check_determinism, 100);
     assert_eq!(command(&["--check-determinism=2.5%"]).check_determinism, 250);
     assert!(share("5").is_err());
-}
-
-#[test]
-#[ignore = "a sweep: .ci/full sweep-tests"]
-fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
-    assert!(branch_share("100%").is_err());
-    let out = folder("branches").display().to_string();
-    let words = ["--seeds", "55..63", "--faults", "3s", "--branches", "30%", "-j1", "--out", &out];
-    let runs = runs_of(&words);
-    // Only the first branch does not depend on CPU times.
-    let branches = runs.iter().filter(|run| run.branch > 0);
-    let branch = branches.min_by_key(|run| run.branch).expect("some disk changes its job");
-    let parent = runs.iter().find(|run| run.key() == (branch.seed, 0, NAME)).unwrap();
-    assert_ne!(branch.trace_hash, parent.trace_hash);
-    let log = std::fs::read_to_string(format!("{out}/sweep.jsonl")).unwrap();
-    let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
-    let script = logged.find(|run| run.summary.key() == branch.key()).unwrap().script;
-    let script = detsim_campaign::library::read(NAME, &script).unwrap();
-    let again = simulate(&Loaded::generated(script), branch.seed);
-    assert_eq!(again.trace_hash, branch.trace_hash);
-    assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
-    std::fs::remove_dir_all(out).unwrap();
 }
 
 #[test]

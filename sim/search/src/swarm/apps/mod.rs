@@ -185,7 +185,7 @@ impl AppSwarm<'_> {
         lines.extend(acts.iter().map(Statement::to_string));
         lines.extend(ending(baseline, &given, &lasting));
         lines.extend(last.iter().map(Statement::to_string).chain(["check all".to_owned()]));
-        Drawn { script: self.script(&lines), features, profiles: Vec::new(), fault_phase: Some(0) }
+        Drawn { script: self.script(&lines), features, profiles: Vec::new() }
     }
 
     /// The nemeses of the theme whose turn it is, and of up to `more` others.

@@ -234,13 +234,12 @@ impl Workers {
         if name != "log" {
             world.testbed.fact((name, self.index));
         }
-        let operations = self.changes(world) - changes;
-        if operations > 0
+        if self.changes(world) > changes
             && let Some(name) = self.transitions.note(lane, name)
         {
             let at = world.now();
             let member = self.index;
-            world.observer.transition(DiskTransition { at, member, name, operations });
+            world.observer.transition(DiskTransition { at, member, name });
         }
     }
 

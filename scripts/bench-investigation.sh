@@ -5,7 +5,7 @@
 #
 # Gives each plan in tests/fixtures/failures to each build of detsim in turn, on one core. Prints a
 # row for each: the CPU seconds of detsim and its servers, and the result. That is the number of
-# lines after `shrink`, and the verdict of `explain --certainty`. A row that has used up BUDGET,
+# lines after `shrink`, and the verdict of `replay --certainty`. A row that has used up BUDGET,
 # such as `240s`, is only a lower bound. $PLANS selects other plans, named RELEASE-ANYTHING.plan,
 # and $CORE another core.
 #
@@ -31,7 +31,7 @@ measure() {
         echo -n "$(grep -cv '^#' "$work/small") lines"
         ! grep -q '^#.* ran out of time' "$work/small" || echo ", ran out of time"
     else
-        "${detsim[@]}" explain "${@:2}" --certainty="$budget" --out "$work/page.html" |
+        "${detsim[@]}" replay "${@:2}" --certainty="$budget" --out "$work/page.html" |
             tr -s ' \n' ' '
     fi
 }

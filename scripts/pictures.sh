@@ -33,7 +33,7 @@ page() {
     fence "$1.scenario" "$2" >"$1.scenario"
     fence "$1.edn" "$2" >"$1.edn"
     if [ -s "$1.scenario" ]; then
-        detsim explain "$1.scenario" --seed 1 --out "$1.html" >/dev/null || true
+        detsim replay "$1.scenario" --seed 1 --explain --out "$1.html" >/dev/null || true
     elif [ -s "$1.edn" ]; then
         detsim check "$1.edn" --out "$1" >/dev/null || true
         cp "$1"/*.html "$1.html"

@@ -65,8 +65,10 @@ use_archive() {
     gives 0 'violation, as expected' detsim
     gives 1 'found linearizability/lost-write' readme replay
     gives 0 '^Night 1: green' readme nightly
-    gives 0 'server: detcd' detsim run disaster/restore-advertised --seed 1 --strict --world sandbox
-    gives 0 'server: detcd' detsim run bootstrap/new-three --seed 1 --strict --world process
+    gives 0 'server: detcd' detsim run disaster/restore-advertised --seed 1 --fail-on caveats \
+        --world sandbox
+    gives 0 'server: detcd' detsim run bootstrap/new-three --seed 1 --fail-on caveats \
+        --world process
     gives 0 ' detsim$' bash -c '. ~/.local/share/bash-completion/completions/detsim; complete -p'
     gives 0 Apache-2.0 grep '^=* raft v' ~/.local/share/doc/detsim/licences-of-crates.txt
     gives 0 '^Keep the leader in zone' readme bench

@@ -101,7 +101,8 @@ for name in "${names[@]}"; do
         get "$part"
     done
     echo "== $name"
-    "$detsim" run "$name.scenario" --seeds "$seeds" --strict --check-determinism "${@:2}" ||
+    "$detsim" run "$name.scenario" --seeds "$seeds" --fail-on caveats \
+        --check-determinism "${@:2}" ||
         failed+=("$name")
 done
 

@@ -1,4 +1,4 @@
-//! The reports of the commands that measure: `bench`, `bench process` and `size`.
+//! The reports of the commands that measure: `bench` and `bench process`.
 
 pub mod bench;
 mod causes;

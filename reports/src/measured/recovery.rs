@@ -1,4 +1,4 @@
-//! What `detsim size` reads from a run: the write outage after a fault, and the cost of a request.
+//! What a benchmark reads from a run: the write outage after a fault, and the cost of a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,7 @@ use crate::render::table::{Cell, Column, Table};
 /// What the cells of a table say besides a figure.
 const LEGEND: [&str; 3] = [
     "±: how far the median's 95% interval reaches, or the rounds' range if there are fewer than six.",
-    "~: no difference shown. ?: too few rounds to show one; use --rounds 8.",
+    "~: no difference shown. ?: too few rounds to show one; use --seeds 1..8.",
     "In a closed loop, clients wait for each answer, so its latencies hide stalls.",
 ];
 

@@ -1,4 +1,4 @@
-//! Compares the settings that `detsim size` has measured, and recommends one if the evidence bears
+//! Compares the settings that a benchmark has measured, and recommends one if the evidence bears
 //! that.
 
 use std::collections::BTreeMap;
@@ -186,7 +186,7 @@ impl Report {
                 )),
                 None => advice.push(format!(
                     "Cannot tell whether {name} has less than one spurious election in {limit}: it \
-                     had {seen}. Raise --observe to at least three times --tolerate, or more if it \
+                     had {seen}. Raise --time to at least three times --tolerate, or more if it \
                      had any."
                 )),
                 Some(true) => {
@@ -264,7 +264,7 @@ impl Report {
         };
         let outages = self.faults.iter().flat_map(Fault::names).map(|name| (curves(&name), name));
         let body = html! {
-            header { h1 { "detsim size" } p.command { code { (command) } } }
+            header { h1 { "detsim bench --outages" } p.command { code { (command) } } }
             main {
                 @for advice in self.advice() { p.advice { (advice) } }
                 @for subject in &self.subjects {
@@ -284,7 +284,7 @@ impl Report {
                 (crate::summary::tally_section(&self.tally))
             }
         };
-        document("detsim size", STYLE, &body)
+        document("detsim bench --outages", STYLE, &body)
     }
 }
 
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn never_recovering_ranks_worst() {
         let text = report([(0, 1); 2]).text();
-        let page = report([(0, 1); 2]).page("detsim size");
+        let page = report([(0, 1); 2]).page("detsim bench --outages");
         let line = text.lines().find(|it| it.starts_with("write outage")).unwrap();
         assert!(
             Vec::from_iter(line.split_whitespace())

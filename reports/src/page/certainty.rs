@@ -1,4 +1,4 @@
-//! The page's section for `explain --certainty`. It plots the probability of the failure over time,
+//! The page's section for `replay --certainty`. It plots the probability of the failure over time,
 //! names the source of randomness that decided it, and lists the events around that moment.
 
 use maud::{Markup, html};

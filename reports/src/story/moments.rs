@@ -1,4 +1,4 @@
-//! Lists every client, fault and member event of a run as a line with its time. `detsim diff`
+//! Lists every client, fault and member event of a run as a line with its time. `replay --diff`
 //! compares these lines.
 
 use super::{MemberState, MemberTimelines};

@@ -84,7 +84,7 @@ impl Catalog {
             }
             p.rest {
                 "A run that passed without a finding has no page until "
-                code { "detsim explain NAME --seed N" } " writes it."
+                code { "detsim replay NAME --seed N --explain" } " writes it."
             }
         }
     }

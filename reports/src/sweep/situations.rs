@@ -81,7 +81,7 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
     if runs.iter().any(|run| !run.warnings.is_empty()) {
         notes.push(
             "To make a warning fail its run, which is then saved and shrunk, add \
-             `--fail-on-warnings` to `--app`, or `option warn=none` to your file."
+             `--fail-on warnings` to the command, or `option warn=none` to your file."
                 .to_owned(),
         );
     }

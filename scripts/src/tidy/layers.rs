@@ -78,8 +78,9 @@ const LAYERS: &[(&str, &[&str])] = &[
             "progress",
             "workers",
             "seeds",
-            "accept",
+            "criteria",
             "library",
+            "context",
             "worlds",
             "demands",
             "reporting",
@@ -116,7 +117,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "readiness",
         ],
     ),
-    ("sim/cli/src/", &["console", "args", "output", "help", "hosted", "commands"]),
+    (
+        "sim/cli/src/",
+        &["console", "output", "args", "help", "hosted", "overwriting", "renamed", "commands"],
+    ),
     ("sim/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.
     ("sim/detsim/src/", &[]),

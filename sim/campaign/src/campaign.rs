@@ -1,18 +1,19 @@
 //! The one driver of all commands that run many cases.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use detsim_record::Verdict;
+use detsim_record::{RunRecord, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::demands::Gate;
 use crate::folder::Folder;
-use crate::interrupt;
 use crate::progress::Goal;
 use crate::seeds::Seeds;
 use crate::workers::Workers;
+use crate::worlds::Choice;
+use crate::{Context, Usage, interrupt};
 
 /// A case with its seeds. What a case is, only its command knows: a scenario, a crash point, a
 /// step of a rehearsal.
@@ -37,6 +38,17 @@ pub struct Campaign {
     unfinished: Option<Unfinished>,
 }
 
+/// How a job has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conclusion {
+    /// 0 if the job has succeeded, and otherwise the code of its worst `Verdict`.
+    pub exit_code: u8,
+    /// Where its reports are. The main one is `index.html`.
+    pub directory: PathBuf,
+    /// Why a report could not be written.
+    pub write_error: Option<String>,
+}
+
 /// The content of [`Campaign::UNFINISHED`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Unfinished {
@@ -51,6 +63,22 @@ impl Campaign {
     /// A campaign that has run nothing yet.
     pub fn new(workers: Workers, folder: impl Into<Arc<Folder>>, gate: Gate) -> Campaign {
         Campaign { workers, folder: folder.into(), gate, unfinished: None }
+    }
+
+    /// Begins the campaign of the job with this name, in the context's directory or a new one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Folder::open`].
+    pub fn open(context: &Context, job: &str, gate: Gate) -> Result<Campaign, Usage> {
+        Ok(Campaign::new(context.workers(), Folder::open(context.out.as_deref(), job)?, gate))
+    }
+
+    /// Shows a run to the monitor, with the verdict that the gate gives it.
+    pub fn show_run(&self, record: &RunRecord, choice: &Choice, command: &str) {
+        if self.workers.monitor.wants_runs() {
+            self.workers.monitor.run_ended(&self.gate.as_demanded(record, choice), command);
+        }
     }
 
     /// Lets a later command with the same `key` go on where this one stops. The key is any text
@@ -117,16 +145,18 @@ impl Campaign {
         });
     }
 
-    /// Ends the campaign once its reports are written. Returns its exit code, given that of its
+    /// Ends the campaign once its reports are written. `code` is the exit code of its
     /// results. It has not succeeded if a report is missing, or if it was interrupted.
-    pub fn finish(&self, code: u8) -> u8 {
+    pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
             self.folder.note(std::fs::remove_file(self.folder.path().join(Campaign::UNFINISHED)));
         }
-        if code == 0 && self.folder.write_error().is_some() {
-            return Verdict::Harness.exit_code();
-        }
-        interrupt::exit_code(code)
+        let write_error = self.folder.write_error().map(str::to_owned);
+        let exit_code = match code {
+            0 if write_error.is_some() => Verdict::Harness.exit_code(),
+            _ => interrupt::exit_code(code),
+        };
+        Conclusion { exit_code, directory: self.folder.path().to_owned(), write_error }
     }
 }
 
@@ -141,16 +171,14 @@ fn in_turns<C>(all: &[Series<C>]) -> impl Iterator<Item = (&C, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demands::Demands;
 
     const HOUR: Duration = Duration::from_secs(3_600);
     const FIRST: &str = "one 1, plan 7, other 1";
 
     fn campaign(name: &str) -> Campaign {
         let out = std::env::temp_dir().join(format!("detsim-{name}-{}", std::process::id()));
-        let folder = Folder::open(Some(&out), name).unwrap();
-        let gate = Demands::default().less(None).unwrap();
-        Campaign::new(Workers { threads: 1, monitor: None }, folder, gate)
+        let context = Context { out: Some(out), threads: Some(1), ..Context::default() };
+        Campaign::open(&context, name, Gate::default()).unwrap()
     }
 
     fn runs(campaign: &Campaign, budget: Duration) -> String {
@@ -178,7 +206,7 @@ mod tests {
         let find = |key| Campaign::find_unfinished(campaign.folder.path(), key);
         assert_eq!([find("tonight"), find("tomorrow")], [Some(HOUR), None]);
         assert_eq!(runs(&campaign, HOUR), FIRST);
-        assert_eq!(campaign.finish(0), 0);
+        assert_eq!(campaign.finish(0).exit_code, 0);
         assert_eq!(find("tonight"), None);
     }
 }

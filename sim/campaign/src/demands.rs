@@ -1,10 +1,9 @@
 //! Keeps a command from passing when it tested nothing. A scenario that was always skipped or
-//! checked nothing is reported as undecided, unless it is exempt. With `--strict`, so is each run
-//! that was skipped, hit an accepted defect or has a remark.
+//! checked nothing is reported as undecided, unless it is exempt. With `--fail-on caveats`, so is
+//! each run that was skipped, hit an accepted defect or has a remark.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use detsim::language::did_you_mean;
 use detsim_record::{RunRecord, Verdict};
@@ -13,16 +12,16 @@ use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::Usage;
-use crate::accept::acknowledged::Acknowledgements;
+use crate::criteria::acknowledged::Acknowledgements;
+use crate::criteria::{CAVEATS, Criteria, REMARKS, UNTESTED};
 use crate::library::Loaded;
 use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
 
-/// The signature of the runs of a scenario that was always skipped, or checked nothing.
-const UNTESTED: &str = "untested";
-/// That of runs which only `--strict` objects to.
+/// The signature of runs which only `--fail-on caveats` objects to. Files of acknowledgements
+/// have it, so it keeps the name that the option had in version 0.2.0.
 const STRICT: &str = "strict";
-/// That of runs which only `--fail-on-remarks` objects to.
+/// That of runs which only `--fail-on remarks` objects to.
 const REMARK: &str = "remark";
 
 /// The demands on the runs of some scenarios. By default, each must test something.
@@ -36,41 +35,44 @@ pub struct Demands {
 }
 
 impl Demands {
-    /// The demands of `--strict` and of `--fail-on-remarks`.
-    pub fn new(is_strict: bool, fails_on_remarks: bool) -> Demands {
-        Demands { is_strict, fails_on_remarks, excused: BTreeSet::new() }
-    }
-
-    /// Lets some of the scenarios with these `names` test nothing.
+    /// What the criteria demand of the scenarios with these `names`.
     ///
     /// # Errors
     ///
-    /// If an excused scenario is not among them.
-    pub fn excusing<'a>(
-        mut self,
-        excused: &[String],
+    /// If `--accept untested=` names another scenario.
+    pub fn new<'a>(
+        criteria: &Criteria,
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Demands, Usage> {
-        let excused: BTreeSet<_> = excused.iter().map(|name| tidy_path(name)).collect();
-        let names: BTreeSet<_> = names.into_iter().map(|it| tidy_path(it)).collect();
-        if let Some(name) = excused.difference(&names).next() {
+        let names: BTreeSet<_> = names.into_iter().map(|name| tidy_path(name)).collect();
+        if let Some(name) = criteria.given(UNTESTED).find(|it| !names.contains(&tidy_path(it))) {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
-            return Err(Usage(format!(
-                "--allow-untested: `{name}` is not among the scenarios{meant}"
-            )));
+            return Err(Usage(format!("--accept: `{name}` is not among the scenarios{meant}")));
         }
-        self.excused.extend(excused);
-        Ok(self)
+        Ok(Demands {
+            is_strict: criteria.fails_on(CAVEATS),
+            fails_on_remarks: criteria.fails_on(REMARKS),
+            excused: criteria.accepted(UNTESTED).map(tidy_path).collect(),
+        })
     }
 
-    /// The shipped scenarios are written for several worlds. So of those that the words in `sought`
-    /// have selected, only the ones that are sought by name must test something.
-    #[must_use]
-    pub fn excusing_shipped(mut self, selected: &[Loaded], sought: &[String]) -> Demands {
+    /// What the criteria demand of the scenarios that the words in `sought` have `selected`. The
+    /// shipped scenarios are written for several worlds, so only those that are sought by name must
+    /// test something.
+    ///
+    /// # Errors
+    ///
+    /// As [`Demands::new`].
+    pub fn on(
+        criteria: &Criteria,
+        selected: &[Loaded],
+        sought: &[String],
+    ) -> Result<Demands, Usage> {
+        let mut demands = Demands::new(criteria, selected.iter().map(|scenario| &scenario.name))?;
         let unnamed = selected.iter().filter(|scenario| !scenario.is_named_in(sought));
         let shipped = unnamed.filter(|scenario| scenario.is_shipped());
-        self.excused.extend(shipped.map(|scenario| scenario.name.clone()));
-        self
+        demands.excused.extend(shipped.map(|scenario| scenario.name.clone()));
+        Ok(demands)
     }
 
     /// Adds the options of another command on the same runs.
@@ -90,12 +92,12 @@ impl Demands {
         for run in runs.iter_mut().filter(|run| !run.has_failed()) {
             let Some(what) = shortfall(run) else { continue };
             if self.is_strict {
-                overrule(run, STRICT, format!("{what}. That does not satisfy --strict."));
-                run.command.extend((!run.command.is_empty()).then_some(" --strict"));
+                overrule(run, STRICT, format!("{what}. That does not satisfy --fail-on caveats."));
+                run.command.extend((!run.command.is_empty()).then_some(" --fail-on caveats"));
             } else if self.fails_on_remarks && !run.remarks.is_empty() {
                 let remarks = run.remarks.join("; ");
                 overrule(run, REMARK, format!("Nothing failed, but {remarks}."));
-                run.command.extend((!run.command.is_empty()).then_some(" --fail-on-remarks"));
+                run.command.extend((!run.command.is_empty()).then_some(" --fail-on remarks"));
             } else if !has_any_run {
                 overrule(run, UNTESTED, format!("{what}. Nothing else ran."));
             } else if !tested.contains(&run.scenario)
@@ -105,15 +107,6 @@ impl Demands {
                 overrule(run, UNTESTED, format!("{what}.{advice}"));
             }
         }
-    }
-
-    /// These demands, less what the named or the usual file acknowledges.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be read.
-    pub fn less(self, file: Option<&Path>) -> Result<Gate, Usage> {
-        Ok(Gate { demands: self, known: Acknowledgements::read(file)? })
     }
 }
 
@@ -135,16 +128,29 @@ fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
 }
 
 /// Demands with the acknowledgements: what stands between runs and their command's exit code.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Gate {
     demands: Demands,
-    /// What the user has acknowledged.
-    pub known: Acknowledgements,
+    known: Acknowledgements,
 }
 
 impl Gate {
-    /// A run with the verdict that `--strict` and `--fail-on-remarks` give it. Unlike the other
-    /// demands, they need not wait for the other runs.
+    /// The gate of these demands, with the acknowledgements of the criteria.
+    pub fn new(demands: Demands, criteria: &Criteria) -> Gate {
+        Gate { demands, known: criteria.known.clone() }
+    }
+
+    /// The gate of a job that runs one named scenario, or none.
+    ///
+    /// # Errors
+    ///
+    /// As [`Demands::new`].
+    pub fn of(criteria: &Criteria, scenario: Option<&Loaded>) -> Result<Gate, Usage> {
+        Ok(Gate::new(Demands::new(criteria, scenario.map(|scenario| &scenario.name))?, criteria))
+    }
+
+    /// A run with the verdict that `--fail-on` gives it. Unlike the other demands, that option
+    /// need not wait for the other runs.
     pub fn as_demanded<'a>(&self, record: &'a RunRecord, choice: &Choice) -> Cow<'a, RunRecord> {
         let has_remarks = !record.remarks.is_empty();
         let is_plain_pass = record.verdict == Verdict::Passed && !has_remarks;
@@ -167,7 +173,7 @@ impl Gate {
         let file = shown(&self.known.file);
         self.demands.enforce(runs, |scenario| {
             let line = failure_name(UNTESTED, &test(scenario));
-            let how = format!("`--allow-untested {scenario}`, or the line `{line}` in {file}");
+            let how = format!("`--accept untested={scenario}`, or the line `{line}` in {file}");
             (!reasons.contains_key(&line)).then(|| format!(" To allow this, add {how}."))
         });
         runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped)

@@ -156,7 +156,8 @@ fn server(given: &str) -> Option<ServerBinary> {
             _ => return None,
         }
     }
-    let is_version = version.starts_with(|it: char| it.is_ascii_digit()) && !version.contains('/');
+    let is_version =
+        version.starts_with(|first: char| first.is_ascii_digit()) && !version.contains('/');
     let name = name.to_owned();
     let version = version.to_owned();
     is_version.then_some(ServerBinary { name, version, sha256, origin, path })

@@ -8,14 +8,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
+use detsim_deployment::read_launcher;
 use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 
-use crate::library::{Form, Loaded, registry};
+use crate::library::{Form, Loaded};
 use crate::worlds::Choice;
 use crate::{Usage, binary, header, interrupt, memory, workers};
-use detsim::run::{self, Setup};
+use detsim::run::{self, Registry, Setup};
 use detsim::swarm::apps::{AppSwarm, Baseline};
-use detsim::swarm::profiles::SwarmProfile;
 use detsim::swarm::{Drawn, Swarm};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
@@ -58,33 +58,41 @@ pub fn draw<'a>(
     let script = match &scenario.form {
         Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
         Form::Choices(template) => template.of_seed(seed),
-        Form::Profile(profile) => {
-            let own = choice.of(&scenario.name);
-            draw_around(own, &own.swarm()?, profile, seed).script
+        Form::Profile(_) => {
+            draw_with(&choice.of(&scenario.name).swarm()?, choice, scenario, seed).script
         }
     };
     Ok(Cow::Owned(scenario.drawn(script)))
 }
 
-/// Generates the scenario of a seed around a profile.
-pub fn draw_around(choice: &Choice, swarm: &Swarm, profile: &SwarmProfile, seed: u64) -> Drawn {
-    let apps = AppSwarm { swarm, profile, vocabulary: registry().vocabulary() };
-    match baseline(choice, swarm, profile) {
-        Some(baseline) => apps.draw(baseline, seed),
-        None => swarm.draw_around(profile, seed),
-    }
+/// The script that a seed runs for a scenario. If that is a profile, `swarm` generates the script
+/// around it, and the result also has its features.
+pub fn draw_with(swarm: &Swarm, choice: &Choice, scenario: &Loaded, seed: u64) -> Drawn {
+    let script = match &scenario.form {
+        Form::Fixed | Form::Drawn => scenario.script.clone(),
+        Form::Choices(template) => template.of_seed(seed),
+        Form::Profile(profile) => {
+            let apps = AppSwarm { swarm, profile, vocabulary: scenario.registry.vocabulary() };
+            return match baseline(swarm, choice, scenario) {
+                Some(baseline) => apps.draw(baseline, seed),
+                None => swarm.draw_around(profile, seed),
+            };
+        }
+    };
+    Drawn { script, features: Vec::new(), profiles: Vec::new() }
 }
 
-/// What a profile's applications do without faults; `None` if it has none. The first call for a
-/// profile runs them.
-pub fn baseline<'a>(
-    choice: &Choice,
-    swarm: &Swarm,
-    profile: &'a SwarmProfile,
-) -> Option<&'a Baseline> {
-    let apps = AppSwarm { swarm, profile, vocabulary: registry().vocabulary() };
+/// What a profile's applications do without faults; `None` for any other scenario. The first call
+/// for a profile runs them.
+pub fn baseline<'a>(swarm: &Swarm, choice: &Choice, scenario: &'a Loaded) -> Option<&'a Baseline> {
+    let Form::Profile(profile) = &scenario.form else { return None };
+    let registry = scenario.registry;
+    let choice = choice.of(&scenario.name);
+    let apps = AppSwarm { swarm, profile, vocabulary: registry.vocabulary() };
     Some(profile.baseline.as_ref()?.get_or_init(|| {
-        apps.learn(|script, seed| run_in(choice, &Loaded::generated(script.clone()), seed))
+        apps.learn(|script, seed| {
+            run_in(choice, &Loaded::generated(script.clone(), registry), seed)
+        })
     }))
 }
 
@@ -178,7 +186,7 @@ fn execute<T: Default>(
 ) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
     let drawn = draw(choice, job.scenario, job.seed);
-    let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
+    let script = &*choice.criteria.apply(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
     // The world outlives a panic of the harness, so that what its members left is not lost.
@@ -189,7 +197,7 @@ fn execute<T: Default>(
         if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
             simulation.keep_trace();
         }
-        let record = judged(&setup, choice, world.as_mut(), supervisor);
+        let record = judged(job.scenario.registry, &setup, choice, world.as_mut(), supervisor);
         let seen = world.simulation().map(|it| look(it, world.members().len()));
         Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
@@ -241,6 +249,7 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
 }
 
 fn judged(
+    registry: Registry,
     setup: &Setup<'_>,
     choice: &Choice,
     world: &mut dyn World,
@@ -249,7 +258,8 @@ fn judged(
     let mut reason = "the run was abandoned".to_owned();
     let mut is_abandoned = false;
     let mut events = 0u64;
-    let record = run::record(registry(), setup, world, &mut |world, until| {
+    let registry = registry.with_launchers(read_launcher);
+    let record = run::record(&registry, setup, world, &mut |world, until| {
         events += 1;
         let event = match events.is_multiple_of(EVENTS_PER_LOOK).then(memory::shortage).flatten() {
             Some(why) => {
@@ -274,9 +284,9 @@ fn judged(
     }
     let length = record.history.operations.len() + record.history.watched.len();
     if length < LONG_HISTORY || choice.has_audience() {
-        return registry().judge(record);
+        return registry.judge(record);
     }
-    judge_until_interrupted(record).unwrap_or_else(|| RunRecord {
+    judge_until_interrupted(registry, record).unwrap_or_else(|| RunRecord {
         verdict: Verdict::Undecided,
         reason,
         ..unrun(setup)
@@ -284,9 +294,9 @@ fn judged(
 }
 
 /// Checkers cannot be stopped, so they get a thread that is left behind if a signal arrives.
-fn judge_until_interrupted(record: RunRecord) -> Option<RunRecord> {
-    let judge = thread::spawn(|| {
-        let judged = registry().judge(record);
+fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
+    let judge = thread::spawn(move || {
+        let judged = registry.judge(record);
         RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..judged }
     });
     while !judge.is_finished() {
@@ -317,13 +327,14 @@ fn unrun(setup: &Setup<'_>) -> RunRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::library::read;
 
     #[test]
     fn a_run_is_abandoned_at_its_deadline_and_at_its_limit_of_cpu_time() {
         let text = "cluster n1\nstart all\nworkload register\nrun 1000h\ncheck all";
-        let job =
-            Job { scenario: &Loaded::new("long", read("long", text).expect("legal")), seed: 1 };
+        let job = Job {
+            scenario: &Loaded::read("long", text, Registry::BUILT_IN).expect("legal"),
+            seed: 1,
+        };
         for (deadline, cpu_time) in [(Some(Instant::now()), Duration::MAX), (None, Duration::ZERO)]
         {
             let record = run_within(&job, &Choice::default(), deadline, cpu_time);

@@ -1,22 +1,19 @@
-//! What all commands that make runs have in common.
+//! What all jobs that make runs have in common.
 //!
-//! A command is a source of cases and a reader of results. The [`Campaign`] between them has the
+//! A job is a source of cases and a reader of results. The [`Campaign`] between them has the
 //! seeds, the workers, progress, interruption, resumption, the demands on runs, the output folder
 //! and the exit code. This crate parses no arguments and prints nothing: `detsim_cli` does that.
 //! It reads real clocks and starts threads, but each run stays on one thread.
 //!
 //! ```
-//! use detsim_campaign::demands::Demands;
-//! use detsim_campaign::folder::Folder;
-//! use detsim_campaign::library::Library;
-//! use detsim_campaign::workers::Workers;
-//! use detsim_campaign::{Campaign, Series, job};
+//! use detsim_campaign::demands::Gate;
+//! use detsim_campaign::{Campaign, Context, Series, job};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let out = std::env::temp_dir().join(format!("detsim-example-{}", std::process::id()));
-//! let folder = Folder::open(Some(&out), "example")?;
-//! let campaign = Campaign::new(Workers::default(), folder, Demands::default().less(None)?);
-//! let scenario = Library::embedded().one("bootstrap/new-three")?;
+//! let context = Context { out: Some(out), ..Context::default() };
+//! let campaign = Campaign::open(&context, "example", Gate::default())?;
+//! let scenario = context.library().one("bootstrap/new-three")?;
 //!
 //! let mut passed = 0;
 //! let series = [Series { case: scenario, seeds: "1..3".parse()? }];
@@ -29,9 +26,10 @@
 //! # }
 //! ```
 
-pub mod accept;
 pub mod binary;
 mod campaign;
+mod context;
+pub mod criteria;
 pub mod demands;
 pub mod header;
 pub mod interrupt;
@@ -48,7 +46,8 @@ pub mod shrink;
 pub mod workers;
 pub mod worlds;
 
-pub use campaign::{Campaign, Series};
+pub use campaign::{Campaign, Conclusion, Series};
+pub use context::{Context, MakeHosted, Provider};
 pub use investigate::{bundle, inside};
 pub use named::Named;
 pub use reporting::{evidence, folder};

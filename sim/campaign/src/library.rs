@@ -7,9 +7,8 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use detsim_deployment::read_launcher;
 use detsim_record::Build;
 use detsim_record::words::counted;
 use detsim_reports::page;
@@ -17,12 +16,12 @@ use detsim_results::nights::GENERATED;
 use serde::Deserialize;
 
 use crate::paths::{is_bundle, shown};
-use crate::{Usage, accept, header};
+use crate::{Usage, criteria, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::choices::Template;
 use detsim::language::{Script, SyntaxError, refuse_idle};
-use detsim::run::Registry;
+use detsim::run::{Options, Registry};
 use detsim::swarm::profiles::SwarmProfile;
 
 /// The scenarios embedded at build time, by path.
@@ -30,26 +29,6 @@ const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.
 
 /// Maximum number of errors reported per file.
 const ERRORS_MAX: usize = 10;
-
-static REGISTRY: OnceLock<Registry> = OnceLock::new();
-
-/// Decides what scripts can name in all campaigns of this process. It is the program's, like its
-/// build: fresh processes of the same program replay its runs.
-///
-/// # Panics
-///
-/// If that is decided already, as it is once a script has been read.
-pub fn register(registry: Registry) {
-    assert!(
-        REGISTRY.set(registry.with_launchers(read_launcher)).is_ok(),
-        "register before the first script is read"
-    );
-}
-
-/// What scripts can name: what is built in, unless [`register`] was called.
-pub fn registry() -> &'static Registry {
-    REGISTRY.get_or_init(|| Registry::BUILT_IN.with_launchers(read_launcher))
-}
 
 /// A parsed scenario or plan.
 #[derive(Clone, Debug)]
@@ -64,6 +43,8 @@ pub struct Loaded {
     pub form: Form,
     /// The detsim that has recorded it, if it is a plan that says so.
     pub recorded_by: Option<Build>,
+    /// The workloads, nemeses and checkers with which it was parsed, and with which it runs.
+    pub registry: Registry,
 }
 
 /// How a scenario's script depends on the seed.
@@ -81,26 +62,37 @@ pub enum Form {
 
 impl Loaded {
     /// Names a script and extracts its header comment.
-    pub fn new(name: &str, script: Script) -> Loaded {
+    pub fn new(name: &str, script: Script, registry: Registry) -> Loaded {
         let story = script.story().into_iter().map(str::to_owned).collect();
-        Loaded { name: name.to_owned(), script, story, form: Form::Fixed, recorded_by: None }
+        let name = name.to_owned();
+        Loaded { name, script, story, form: Form::Fixed, recorded_by: None, registry }
+    }
+
+    /// Parses a script that has no choices.
+    ///
+    /// # Errors
+    ///
+    /// With the script's first errors, one on each line.
+    pub fn read(name: &str, text: &str, registry: Registry) -> Result<Loaded, Usage> {
+        let script = registry.parse(name, text).map_err(|errors| syntax_errors(name, &errors))?;
+        Ok(Loaded::new(name, script, registry))
+    }
+
+    /// Another script under this scenario's name.
+    #[must_use]
+    pub fn with_script(&self, script: Script) -> Loaded {
+        Loaded::new(&self.name, script, self.registry)
     }
 
     /// A scenario that a sweep has generated.
-    pub fn generated(script: Script) -> Loaded {
-        Loaded { form: Form::Drawn, ..Loaded::new(GENERATED, script) }
+    pub fn generated(script: Script, registry: Registry) -> Loaded {
+        Loaded { form: Form::Drawn, ..Loaded::new(GENERATED, script, registry) }
     }
 
     /// This scenario with the script that a seed has drawn from it.
     #[must_use]
     pub fn drawn(&self, script: Script) -> Loaded {
-        Loaded {
-            name: self.name.clone(),
-            script,
-            story: self.story.clone(),
-            form: Form::Drawn,
-            recorded_by: None,
-        }
+        Loaded { story: self.story.clone(), form: Form::Drawn, ..self.with_script(script) }
     }
 
     /// Its choices, if it has any that are not made yet.
@@ -133,29 +125,21 @@ impl Loaded {
         if let Some(template) = self.template() {
             return template.needs().to_vec();
         }
-        let needs = detsim::language::needs(&self.script, registry().vocabulary());
+        let needs = detsim::language::needs(&self.script, self.registry.vocabulary());
         needs.map(|need| need.capability).collect()
     }
 
     /// Whether it is built into this program, and not the user's own.
-    pub(crate) fn is_shipped(&self) -> bool {
+    pub fn is_shipped(&self) -> bool {
         let mut namesakes = EMBEDDED.iter().filter(|(path, _)| name_of(path) == self.name);
-        namesakes.any(|(_, text)| canonical("", text).is_ok_and(|text| text == self.text()))
+        namesakes.any(|(_, text)| {
+            canonical("", text, self.registry).is_ok_and(|text| text == self.text())
+        })
     }
 
     /// Whether one of these words is its name or its path, and not just its group.
     pub(crate) fn is_named_in(&self, sought: &[String]) -> bool {
         sought.iter().any(|it| *it == self.name || name_of(it) == self.name)
-    }
-
-    /// Removes its `expect finding` and `allow finding` lines, so that each finding fails a run.
-    pub fn forbid_findings(&mut self) {
-        self.script.lines.retain(|line| {
-            !matches!(
-                line.statement,
-                Some(Statement::Expect(Expect::Finding(_)) | Statement::Allow(_))
-            )
-        });
     }
 
     /// Whether it passes only with a finding.
@@ -169,6 +153,7 @@ impl Loaded {
 pub struct Library {
     /// Sorted by name.
     entries: Vec<Entry>,
+    registry: Registry,
 }
 
 #[derive(Debug)]
@@ -186,11 +171,18 @@ impl Entry {
         self.name == selected || Path::new(&self.path).starts_with(selected) && !selected.is_empty()
     }
 
-    fn load(&self) -> Result<Loaded, Usage> {
+    fn file(&self) -> Option<PathBuf> {
         match &self.text {
-            Text::File(path) => load_file(&self.name, path),
+            Text::File(path) => Some(path.clone()),
+            Text::Embedded(_) => None,
+        }
+    }
+
+    fn load(&self, registry: Registry) -> Result<Loaded, Usage> {
+        match &self.text {
+            Text::File(path) => load_file(&self.name, path, registry),
             Text::Embedded(text) => {
-                load(&self.name, &format!("scenarios/{}.scenario", self.path), text)
+                load(&self.name, &format!("scenarios/{}.scenario", self.path), text, registry)
             }
         }
     }
@@ -212,30 +204,30 @@ enum Text {
 
 impl Library {
     /// Finds the `scenarios` folder, falling back to the embedded copies.
-    pub fn find() -> Library {
+    pub fn find(registry: Registry) -> Library {
         let here = std::env::current_dir().unwrap_or_default();
         let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
         if let Some(root) = root {
-            return Library::in_folder(&root);
+            return Library::in_folder(&root, registry);
         }
-        Library::embedded()
+        Library::embedded(registry)
     }
 
     /// The scenarios that were shipped with the binary.
-    pub fn embedded() -> Library {
+    pub fn embedded(registry: Registry) -> Library {
         let embedded =
             EMBEDDED.iter().map(|(path, text)| ((*path).to_owned(), Text::Embedded(text)));
-        Library::named(embedded.collect())
+        Library::named(embedded.collect(), registry)
     }
 
     /// The scenarios and plans in and below `root`.
-    pub fn in_folder(root: &Path) -> Library {
+    pub fn in_folder(root: &Path, registry: Registry) -> Library {
         let mut entries = Vec::new();
         collect(root, root, &mut entries);
-        Library::named(entries)
+        Library::named(entries, registry)
     }
 
-    fn named(by_path: Vec<(String, Text)>) -> Library {
+    fn named(by_path: Vec<(String, Text)>, registry: Registry) -> Library {
         let mut namesakes: BTreeMap<String, usize> = BTreeMap::new();
         for (path, _) in &by_path {
             *namesakes.entry(name_of(path)).or_default() += 1;
@@ -246,7 +238,7 @@ impl Library {
         };
         let mut entries: Vec<Entry> = by_path.into_iter().map(entry).collect();
         entries.sort_by(|one, other| one.name.cmp(&other.name));
-        Library { entries }
+        Library { entries, registry }
     }
 
     /// The scenarios' names.
@@ -256,11 +248,13 @@ impl Library {
 
     /// The scenario files; empty for embedded scenarios.
     pub fn files(&self) -> Vec<PathBuf> {
-        let files = self.entries.iter().filter_map(|entry| match &entry.text {
-            Text::File(path) => Some(path.clone()),
-            Text::Embedded(_) => None,
-        });
-        files.collect()
+        self.entries.iter().filter_map(Entry::file).collect()
+    }
+
+    /// The files of the scenarios that have this name or are in this group.
+    pub fn files_named(&self, name: &str) -> Vec<PathBuf> {
+        let found = self.entries.iter().filter(|entry| entry.is_selected_by(name));
+        found.filter_map(Entry::file).collect()
     }
 
     /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
@@ -271,7 +265,7 @@ impl Library {
     /// If a name matches nothing, or a script cannot be read or has errors.
     pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
         if sought.is_empty() {
-            let all = self.entries.iter().map(Entry::load);
+            let all = self.entries.iter().map(|entry| entry.load(self.registry));
             return all.filter(|it| !it.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
         let mut selected = Vec::new();
@@ -281,14 +275,14 @@ impl Library {
         Ok(selected)
     }
 
-    /// Loads a group of the built-in files, such as `profiles`.
+    /// Loads the scenarios that have this name or are in this group, such as `profiles`.
     ///
     /// # Errors
     ///
     /// If one of them has errors.
-    pub fn built_in(group: &str) -> Result<Vec<Loaded>, Usage> {
-        let entries = Library::embedded().entries;
-        entries.iter().filter(|it| it.is_selected_by(group)).map(Entry::load).collect()
+    pub fn group(&self, name: &str) -> Result<Vec<Loaded>, Usage> {
+        let found = self.entries.iter().filter(|entry| entry.is_selected_by(name));
+        found.map(|entry| entry.load(self.registry)).collect()
     }
 
     /// Loads exactly one scenario or plan.
@@ -307,25 +301,21 @@ impl Library {
 
     fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
         // The user's folder may be named like a group.
-        let files = Library::in_folder(Path::new(selected)).files();
+        let files = Library::in_folder(Path::new(selected), self.registry).files();
         if !files.is_empty() {
-            let load = |path: PathBuf| load_file(&path.display().to_string(), &path);
+            let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
             return files.into_iter().map(load).collect();
         }
-        let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
-            let found = library.entries.iter().filter(|entry| entry.is_selected_by(selected));
-            found.map(Entry::load).collect()
-        };
-        let found = named_in(self)?;
+        let found = self.group(selected)?;
         if !found.is_empty() {
             return Ok(found);
         }
         let path = Path::new(selected);
         if path.is_file() {
-            return Ok(vec![load_file(selected, path)?]);
+            return Ok(vec![load_file(selected, path, self.registry)?]);
         }
         // A folder of the user's own scenarios does not hide the shipped ones.
-        let shipped = named_in(&Library::embedded())?;
+        let shipped = Library::embedded(self.registry).group(selected)?;
         if !shipped.is_empty() {
             return Ok(shipped);
         }
@@ -357,27 +347,32 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     }
 }
 
-fn load_file(name: &str, path: &Path) -> Result<Loaded, Usage> {
+fn load_file(name: &str, path: &Path, registry: Registry) -> Result<Loaded, Usage> {
     if is_bundle(path) {
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
     let text = std::fs::read_to_string(path)
         .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
-    load(name, &shown(path), &planned(path, text)?)
+    load(name, &shown(path), &planned(path, text)?, registry)
 }
 
-pub(crate) fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
-    let (loaded, samples) = parse(name, file, text)?;
+pub(crate) fn load(
+    name: &str,
+    file: &str,
+    text: &str,
+    registry: Registry,
+) -> Result<Loaded, Usage> {
+    let (loaded, samples) = parse(name, file, text, registry)?;
     for script in &samples {
         if !loaded.is_profile() {
-            refuse_idle(file, script, registry().vocabulary())
+            refuse_idle(file, script, registry.vocabulary())
                 .map_err(|errors| syntax_errors(file, &errors))?;
         }
         if let Some(stray) = header::find_stray(script) {
             return Err(Usage(format!("{file}:{stray}")));
         }
-        for defect in accept::of_script(script) {
-            accept::require_known(&format!("{file}: `option accept=`"), &defect)?;
+        for defect in Options::of(script, 0).accepted() {
+            criteria::require_known(&format!("{file}: `option accept=`"), defect)?;
         }
     }
     Ok(loaded)
@@ -387,29 +382,34 @@ pub(crate) fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> 
 ///
 /// # Errors
 ///
-/// As [`read`].
-pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>), Usage> {
+/// As [`Loaded::read`].
+pub fn parse(
+    name: &str,
+    file: &str,
+    text: &str,
+    registry: Registry,
+) -> Result<(Loaded, Vec<Script>), Usage> {
     let recorded_by = header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
-    let vocabulary = registry().vocabulary();
+    let vocabulary = registry.vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
     let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
-        None => (Form::Fixed, vec![read(file, text)?]),
+        None => (Form::Fixed, vec![Loaded::read(file, text, registry)?.script]),
         Some((template, samples)) if template.profile().is_some() => {
             let profile = SwarmProfile::new(file, template, &samples, vocabulary);
             (Form::Profile(Arc::new(profile.map_err(refuse)?)), samples)
         }
         Some((template, samples)) => (Form::Choices(Arc::new(template)), samples),
     };
-    Ok((Loaded { form, recorded_by, ..Loaded::new(name, samples[0].clone()) }, samples))
+    Ok((Loaded { form, recorded_by, ..Loaded::new(name, samples[0].clone(), registry) }, samples))
 }
 
 /// A file's text as `detsim fmt` writes it.
 ///
 /// # Errors
 ///
-/// As [`read`].
-pub fn canonical(file: &str, text: &str) -> Result<String, Usage> {
-    Ok(parse(file, file, text)?.0.text())
+/// As [`Loaded::read`].
+pub fn canonical(file: &str, text: &str, registry: Registry) -> Result<String, Usage> {
+    Ok(parse(file, file, text, registry)?.0.text())
 }
 
 /// A script's text, or the plan in a record or page of a run.
@@ -428,15 +428,6 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
     };
     let plan = plan.filter(|plan| !plan.is_empty());
     plan.ok_or_else(|| Usage(format!("{}: this {what} contains no plan to replay", shown(path))))
-}
-
-/// Parses a script, reporting errors by line.
-///
-/// # Errors
-///
-/// With the script's first errors, one on each line.
-pub fn read(name: &str, text: &str) -> Result<Script, Usage> {
-    registry().parse(name, text).map_err(|errors| syntax_errors(name, &errors))
 }
 
 /// Formats only a file's first errors, since later ones often have the same cause.
@@ -460,7 +451,7 @@ mod tests {
     fn folders_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
         let paths = ["alone", "a/b", "a/x/c", "a/x/d", "a/y/d", "a/xx/e", "b/x/c"];
         let entries = paths.map(|path| (path.to_owned(), Text::Embedded("cluster n1\nstart n1\n")));
-        let library = Library::named(entries.into());
+        let library = Library::named(entries.into(), Registry::BUILT_IN);
         let selected = |sought: &str| {
             let found = library.entries.iter().filter(|entry| entry.is_selected_by(sought));
             found.map(|entry| entry.name.as_str()).collect::<Vec<_>>()
@@ -474,7 +465,9 @@ mod tests {
     #[test]
     fn every_shipped_scenario_is_named_by_its_group_and_its_stem() {
         // Some short profiles have the stem of a long one.
-        for name in Library::embedded().names().filter(|it| !it.starts_with("profiles/")) {
+        for name in
+            Library::embedded(Registry::BUILT_IN).names().filter(|it| !it.starts_with("profiles/"))
+        {
             assert_eq!(name.matches('/').count(), 1, "{name}");
         }
     }
@@ -482,7 +475,8 @@ mod tests {
     #[test]
     fn the_number_of_reported_errors_is_capped() {
         let text = "cluster n1\n".to_owned() + &"nonsense\n".repeat(200);
-        let Usage(message) = read("it", &text).expect_err("it is not legal");
+        let Usage(message) =
+            Loaded::read("it", &text, Registry::BUILT_IN).expect_err("it is not legal");
         let lines: Vec<&str> = message.lines().collect();
         assert_eq!(lines.len(), ERRORS_MAX + 1);
         assert_eq!(lines[ERRORS_MAX], "it: and 190 more errors");

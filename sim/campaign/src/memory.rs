@@ -16,10 +16,10 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     // The limits of all ancestors apply. A container sees its own group as the root.
     let own = groups.lines().filter_map(|line| line.rsplit(':').next());
     let groups = own.flat_map(|it| it.match_indices('/').map(|(at, _)| &it[..at]).chain([it]));
-    let files = groups.flat_map(|it| {
+    let files = groups.flat_map(|cgroup| {
         [
-            format!("/sys/fs/cgroup{it}/memory.max"),
-            format!("/sys/fs/cgroup/memory{it}/memory.limit_in_bytes"),
+            format!("/sys/fs/cgroup{cgroup}/memory.max"),
+            format!("/sys/fs/cgroup/memory{cgroup}/memory.limit_in_bytes"),
         ]
     });
     let limits = files.filter_map(|it| read(&it).trim().parse::<u64>().ok());

@@ -1,11 +1,13 @@
-//! Finds the one run that a command line names.
+//! Finds the runs that a user names, with their worlds, and writes the commands that name them.
 
+use detsim::run::planned_seed;
+use detsim_record::RunRecord;
 use detsim_results::nights::GENERATED;
 
-use crate::Usage;
 use crate::job::{Job, draw};
-use crate::library::{Library, Loaded};
-use crate::worlds::{Choice, WorldOptions};
+use crate::library::{Form, Loaded};
+use crate::worlds::Choice;
+use crate::{Context, Usage};
 
 /// One run that a command line names.
 #[derive(Debug)]
@@ -24,21 +26,22 @@ impl Named {
     /// # Errors
     ///
     /// If there is no such script or world, or the script cannot be read.
-    pub fn find(named: &str, seed: Option<u64>, world: &WorldOptions) -> Result<Named, Usage> {
+    pub fn find(named: &str, seed: Option<u64>, context: &Context) -> Result<Named, Usage> {
         if named == GENERATED {
             let drawn = seed.ok_or_else(|| without_seed(named))?;
-            let choice = Choice::new(world)?;
+            let choice = Choice::new(context)?;
             let script = choice.swarm()?.draw(drawn).script;
-            return Ok(Named { loaded: Loaded::generated(script), seed, choice });
+            return Ok(Named { loaded: Loaded::generated(script, context.registry), seed, choice });
         }
-        let loaded = Library::find().one(named)?;
-        let seed = seed.or(detsim::run::planned_seed(&loaded.script));
-        let choice = Choice::of_plan(&loaded, world)?;
+        let loaded = context.library().one(named)?;
+        let seed = seed.or(planned_seed(&loaded.script));
+        let choice = context.choose(&loaded)?;
         let loaded = match seed {
             Some(seed) => draw(&choice, &loaded, seed)?.into_owned(),
             None if loaded.template().is_some() => return Err(without_seed(named)),
             None => loaded,
         };
+        choice.require_programs(&loaded)?;
         Ok(Named { choice, loaded, seed })
     }
 
@@ -50,6 +53,64 @@ impl Named {
     pub fn job(&self) -> Result<Job<'_>, Usage> {
         let seed = self.seed.ok_or_else(|| without_seed(&self.loaded.name))?;
         Ok(Job { scenario: &self.loaded, seed })
+    }
+}
+
+impl Context {
+    /// The world of one scenario or plan: the running cluster, or else [`Choice::of_plan`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Choice::of_plan`] and [`Choice::external`].
+    pub fn choose(&self, scenario: &Loaded) -> Result<Choice, Usage> {
+        match &self.cluster {
+            Some(cluster) => Choice::external(cluster, std::slice::from_ref(scenario), self),
+            None => Choice::of_plan(scenario, self).inspect(|choice| self.warn(choice)),
+        }
+    }
+
+    /// The worlds of several scenarios: the running cluster, or else [`Choice::of_each`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Context::choose`], and if an application is missing.
+    pub fn choose_each(&self, scenarios: &[Loaded], generates: bool) -> Result<Choice, Usage> {
+        if let Some(cluster) = &self.cluster {
+            return Choice::external(cluster, scenarios, self);
+        }
+        let choice = Choice::of_each(scenarios, generates, self)?;
+        self.warn(&choice);
+        scenarios.iter().try_for_each(|scenario| choice.require_programs(scenario))?;
+        Ok(choice)
+    }
+
+    /// Tells the user what they should know about a world before its first run.
+    pub fn warn(&self, choice: &Choice) {
+        choice.warnings.iter().for_each(|warning| self.monitor.note(warning));
+    }
+
+    /// The command that replays a run.
+    pub fn replay_command(&self, scenario: &Loaded, record: &RunRecord, choice: &Choice) -> String {
+        if self.cluster.is_some() {
+            // Nothing replays a run on somebody else's cluster. It can only be repeated.
+            return self.command_line.clone();
+        }
+        self.command_on_run("replay", scenario, record.seed, &choice.arguments_for(scenario))
+    }
+
+    /// The command line that gives a run and further `options` to the command with this name.
+    pub fn command_on_run(
+        &self,
+        name: &str,
+        scenario: &Loaded,
+        seed: u64,
+        options: &[String],
+    ) -> String {
+        // A generated scenario contains its seed, but `--seed` is needed to generate it again.
+        if matches!(scenario.form, Form::Drawn) || planned_seed(&scenario.script) != Some(seed) {
+            return self.command(&[name, &scenario.name, "--seed", &seed.to_string()], options);
+        }
+        self.command(&[name, &scenario.name], options)
     }
 }
 

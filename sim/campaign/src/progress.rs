@@ -3,15 +3,36 @@
 use std::fmt;
 use std::time::Duration;
 
+use detsim_record::RunRecord;
 use detsim_record::words::counted;
 
-/// Shows progress to a user.
+/// Shows a user what a job is doing. Each method does nothing by default.
 pub trait Monitor: fmt::Debug + Sync {
     /// Called after each run, and several times a second while none ends.
-    fn show(&self, progress: &Progress);
-    /// Called when the work has ended.
-    fn clear(&self);
+    fn show(&self, _progress: &Progress) {}
+    /// Called when a batch of runs has ended.
+    fn clear(&self) {}
+    /// Gets a warning, or a line about what the job does next.
+    fn note(&self, _text: &str) {}
+    /// Gets a part of the job's result, as soon as that is known.
+    fn announce(&self, _text: &str) {}
+    /// Asks the user a question. The default answer is no.
+    fn confirm(&self, _question: &str) -> bool {
+        false
+    }
+    /// Whether [`Monitor::run_ended`] is to be called. A job saves work if it is not.
+    fn wants_runs(&self) -> bool {
+        false
+    }
+    /// Gets the record of each run, and the command that repeats it.
+    fn run_ended(&self, _record: &RunRecord, _command: &str) {}
 }
+
+/// The monitor that shows nothing.
+#[derive(Debug)]
+pub struct Silent;
+
+impl Monitor for Silent {}
 
 /// The total amount of work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

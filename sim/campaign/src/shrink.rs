@@ -13,7 +13,7 @@ use detsim_record::{Call, Finding, RunRecord, Verdict};
 use detsim_results::run_summary;
 
 use crate::job::{Job, run_within};
-use crate::library::{Loaded, read, registry};
+use crate::library::Loaded;
 use crate::progress::Goal;
 use crate::workers::{Pool, Workers};
 use crate::worlds::Choice;
@@ -36,25 +36,25 @@ pub fn shrink_run(
 ) -> Result<Shrunk, Usage> {
     // Without its `option accept=`, a new failure could shrink to an accepted one of the same rule.
     let mut choice = choice.of(&loaded.name).with_checkpoints();
-    choice.accepted.0.extend(record.policy.accepted.iter().cloned());
+    choice.criteria.accepted.extend(record.policy.accepted.iter().cloned());
     let mut runs = Runs {
-        name: &loaded.name,
+        scenario: loaded,
         failure: Failure::of(&record),
-        cause: Cause::of(&record, registry().vocabulary()),
+        cause: Cause::of(&record, loaded.registry.vocabulary()),
         choice: &choice,
         cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_MAX.0 + COST_MAX.1,
         pool: workers.begin(Goal::within(budget)),
     };
     // Prefer the plan, whose faults are explicit. If it does not reproduce the failure, fall back
     // to the scenario.
-    let plan = read(&loaded.name, &record.plan)?;
+    let plan = Loaded::read(&loaded.name, &record.plan, loaded.registry)?.script;
     let attempt = Attempt { script: plan, seed: record.seed, operations_max: u64::MAX };
     let (script, record) = match runs.first(std::slice::from_ref(&attempt)) {
         Some((_, record)) => (attempt.script, record),
         None => (loaded.script.clone(), record),
     };
-    let mut shrunk = shrink::shrink(&script, registry().vocabulary(), record, &mut runs);
-    shrunk.script = choice.accepted.add_to(&shrunk.script).into_owned();
+    let mut shrunk = shrink::shrink(&script, loaded.registry.vocabulary(), record, &mut runs);
+    shrunk.script = choice.criteria.apply(&shrunk.script).into_owned();
     Ok(shrunk)
 }
 
@@ -65,7 +65,7 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
         Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
         None => String::new(),
     };
-    let needs = shrink::needs(record, registry().vocabulary());
+    let needs = shrink::needs(record, loaded.registry.vocabulary());
     let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
     let mut comments = vec![
         format!("{}, from {}.", record.signature, loaded.name),
@@ -127,8 +127,7 @@ impl Failure {
 
 /// Runs attempts until the deadline.
 struct Runs<'a> {
-    /// The scenario's name.
-    name: &'a str,
+    scenario: &'a Loaded,
     failure: Failure,
     cause: Cause,
     choice: &'a Choice,
@@ -140,10 +139,10 @@ struct Runs<'a> {
 impl<'a> Runs<'a> {
     /// What runs one attempt, on any thread.
     fn runner(&self) -> impl Fn(&Attempt) -> RunRecord + use<'a> {
-        let Runs { name, choice, cpu_time_max, .. } = *self;
+        let Runs { scenario, choice, cpu_time_max, .. } = *self;
         let deadline = self.pool.deadline();
         move |Attempt { script, seed, .. }| {
-            let job = Job { scenario: &Loaded::new(name, script.clone()), seed: *seed };
+            let job = Job { scenario: &scenario.with_script(script.clone()), seed: *seed };
             run_within(&job, choice, deadline, cpu_time_max)
         }
     }

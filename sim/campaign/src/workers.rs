@@ -40,23 +40,22 @@ pub fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().expect("nobody panics while holding it")
 }
 
-/// How many runs are done at a time, and who watches. By default: one for each core, and nobody.
+/// How many runs are done at a time, and who watches.
 #[derive(Clone, Copy, Debug)]
 pub struct Workers {
     /// The number of threads, at least 1.
     pub threads: usize,
     /// What shows their progress.
-    pub monitor: Option<&'static dyn Monitor>,
-}
-
-impl Default for Workers {
-    fn default() -> Workers {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Workers { threads, monitor: None }
-    }
+    pub monitor: &'static dyn Monitor,
 }
 
 impl Workers {
+    /// So many threads, or one for each core.
+    pub fn new(threads: Option<usize>, monitor: &'static dyn Monitor) -> Workers {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Workers { threads: threads.unwrap_or(cores).max(1), monitor }
+    }
+
     /// Starts the clock of a goal.
     pub fn begin(self, goal: Goal) -> Pool {
         assert!(self.threads > 0, "no work is done without a thread");
@@ -149,18 +148,14 @@ impl Pool {
             let farthest = clocks.iter().map(|clock| clock.load(Relaxed)).max();
             let shown = farthest.filter(|nanos| *nanos > 0 && last_result.elapsed() >= LONG_RUN);
             self.progress.reached = shown.map(Duration::from_nanos);
-            if let Some(monitor) = self.workers.monitor {
-                monitor.show(&self.progress);
-            }
+            self.workers.monitor.show(&self.progress);
         }
     }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        if let Some(monitor) = self.workers.monitor {
-            monitor.clear();
-        }
+        self.workers.monitor.clear();
     }
 }
 
@@ -169,7 +164,7 @@ mod tests {
     use super::*;
 
     fn done(goal: Goal) -> Vec<u64> {
-        let mut pool = Workers { threads: 3, monitor: None }.begin(goal);
+        let mut pool = Workers { threads: 3, monitor: &crate::progress::Silent }.begin(goal);
         let mut done = Vec::new();
         pool.run(1..=100, |seed| seed, |seed, _| done.push(seed));
         done.sort_unstable();

@@ -1,4 +1,5 @@
-//! Progress and warnings on standard error: a bar on a terminal, and otherwise occasional lines.
+//! Shows what a job is doing. Progress goes to standard error: as a bar on a terminal, and otherwise
+//! as occasional lines.
 
 use std::io::IsTerminal;
 use std::sync::Mutex;
@@ -6,7 +7,8 @@ use std::time::Duration;
 
 use detsim_campaign::progress::{Monitor, Progress};
 use detsim_campaign::workers::lock;
-use detsim_campaign::worlds::Choice;
+use detsim_record::RunRecord;
+use detsim_results::run_summary::json_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// When the first line is printed. The interval then doubles.
@@ -31,8 +33,16 @@ impl Display {
     }
 }
 
-#[derive(Debug)]
-pub struct Console;
+/// The monitor of a command, by what that prints on standard output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Console {
+    /// Text for people.
+    Text,
+    /// A line of JSON for each run.
+    JsonLines,
+    /// Other JSON, which the command prints itself.
+    Json,
+}
 
 impl Monitor for Console {
     fn show(&self, progress: &Progress) {
@@ -54,6 +64,34 @@ impl Monitor for Console {
             bar.finish_and_clear();
         }
     }
+
+    fn note(&self, text: &str) {
+        suspend(|| eprintln!("{text}"));
+    }
+
+    fn announce(&self, text: &str) {
+        if *self == Console::Text { suspend(|| println!("{text}")) } else { self.note(text) }
+    }
+
+    fn confirm(&self, question: &str) -> bool {
+        let mut answer = String::new();
+        if std::io::stdin().is_terminal() {
+            eprint!("{question} [y/N] ");
+            // An answer that cannot be read is no consent.
+            let _ = std::io::stdin().read_line(&mut answer);
+        }
+        matches!(&*answer.trim().to_lowercase(), "y" | "yes")
+    }
+
+    fn wants_runs(&self) -> bool {
+        *self == Console::JsonLines
+    }
+
+    fn run_ended(&self, record: &RunRecord, command: &str) {
+        if self.wants_runs() {
+            suspend(|| println!("{}", json_line(record, command)));
+        }
+    }
 }
 
 /// Prints other output without garbling the bar.
@@ -62,9 +100,4 @@ pub fn suspend(print: impl FnOnce()) {
         Some(Display::Bar(bar)) => bar.suspend(print),
         _ => print(),
     }
-}
-
-/// Prints what the user should know of a world before its first run.
-pub fn warn(choice: &Choice) {
-    choice.warnings.iter().for_each(|warning| eprintln!("{warning}"));
 }

@@ -1,52 +1,126 @@
-//! The first screen of help, which lists the commands by job. clap cannot group commands, so this
-//! module lays out the list from their descriptions.
+//! The help that fits one screen: the list of commands, and `-h` of each command. clap cannot group
+//! commands, so this module lays out that list from their descriptions.
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 
-use crate::Cli;
-
-const JOBS: [(&str, &[&str]); 4] = [
-    ("Test", &["run", "sweep", "nightly", "merge", "enumerate", "rehearse", "serve", "check"]),
-    ("Investigate", &["replay", "shrink", "explain", "diff", "bisect"]),
-    ("Measure", &["bench", "size"]),
-    ("Other", &["list", "show", "fmt", "completions"]),
+/// The commands by job. Each has the options that its `-h` shows. `--help` shows all.
+const JOBS: [(&str, &[(&str, &str)]); 4] = [
+    (
+        "Test",
+        &[
+            ("run", "seed seeds budget server jobs junit accept fail-on"),
+            ("sweep", "seeds budget server app copies shard dry-run junit"),
+            ("nightly", "budget seeds server archive acknowledged shard junit"),
+            ("merge", "out junit archive acknowledged"),
+            ("enumerate", "seed members at budget server junit"),
+            ("rehearse", "server upgrade-to backup restore-script only dry-run"),
+            ("serve", "seed server tls"),
+            ("check", "initial accept json junit"),
+        ],
+    ),
+    (
+        "Investigate",
+        &[
+            ("replay", "seed server explain diff without stop-at bundle fail-on"),
+            ("shrink", "seed budget pin out server"),
+            ("bisect", "finding seeds failure-rate"),
+        ],
+    ),
+    ("Measure", &[("bench", "server load rtt sync outages")]),
+    ("Other", &[("list", "world json all"), ("show", ""), ("fmt", "check"), ("completions", "")]),
 ];
+
+/// The options that `-h` shows for the subcommand `process` of `bench`.
+const OF_PROCESS: &str = "server load members time seeds";
 
 const OPENING: &str = "\
 detsim tests etcd clusters under faults, in a deterministic simulation.
 Usage: detsim [COMMAND] [OPTIONS]     By default, simulates four accidents.
 ";
-const CLOSING: &str = "\
-`detsim COMMAND --help` lists the options. `detsim -V` prints the version.";
+const CLOSING: &str = "`detsim COMMAND -h` lists the main options. `detsim -V` prints the version.";
 
-/// The command line, with this screen as its `-h` and `--help`.
-pub fn command() -> Command {
-    let cli = Cli::command();
+/// The command line with this help.
+pub fn command(mut cli: Command) -> Command {
     let mut screen = OPENING.to_owned();
-    for (job, names) in JOBS {
-        screen += &format!("\n{job}:\n");
-        for name in names {
+    for (job, commands) in JOBS {
+        screen += &format!("{job}:\n");
+        for &(name, options) in commands {
             let about = cli.find_subcommand(name).and_then(Command::get_about);
             screen += &format!("  {name:<12} {}\n", about.expect("a listed command is described"));
+            cli = cli.mut_subcommand(name, |command| shortened(command, options));
         }
     }
-    cli.override_help(screen + CLOSING)
+    let process = |command| shortened(command, OF_PROCESS);
+    cli.mut_subcommand("bench", |bench| bench.mut_subcommand("process", process))
+        .override_help(screen + CLOSING)
+}
+
+/// A command whose `-h` has only these options, under one heading.
+fn shortened(command: Command, options: &str) -> Command {
+    command.disable_help_subcommand(true).mut_args(|argument| match argument.get_long() {
+        Some(name) if options.split(' ').any(|shown| shown == name) => argument.help_heading(None),
+        Some(_) => argument.hide_short_help(true),
+        None => argument,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::Cli;
+
+    /// What a terminal of 80 columns shows for a command line.
+    fn screen(words: &str) -> String {
+        let cli = command(Cli::command()).term_width(80);
+        cli.try_get_matches_from(format!("detsim {words}").split_whitespace())
+            .unwrap_err()
+            .to_string()
+    }
+
+    fn all_commands() -> impl Iterator<Item = &'static str> {
+        let listed = JOBS.iter().flat_map(|(_, commands)| *commands).map(|(name, _)| *name);
+        listed.chain(["", "bench process", "bench disk", "planted"])
+    }
 
     #[test]
-    fn help_fits_one_screen_and_lists_each_visible_command_once() {
+    fn the_first_screen_lists_each_visible_command_once() {
         for flag in ["-h", "--help", "help"] {
-            let screen = command().try_get_matches_from(["detsim", flag]).unwrap_err().to_string();
-            assert!(screen.lines().count() <= 30, "{screen}");
+            let screen = screen(flag);
             assert!(screen.lines().all(|line| line.len() <= 80), "{screen}");
-            for it in command().get_subcommands() {
-                let rows = screen.matches(&format!("\n  {} ", it.get_name())).count();
-                assert_eq!(rows, usize::from(!it.is_hide_set()), "{}", it.get_name());
+            for command in Cli::command().get_subcommands() {
+                let rows = screen.matches(&format!("\n  {} ", command.get_name())).count();
+                assert_eq!(rows, usize::from(!command.is_hide_set()), "{}", command.get_name());
             }
         }
+    }
+
+    #[test]
+    fn short_help_has_at_most_25_lines_and_the_options_that_are_listed_for_it() {
+        for name in all_commands() {
+            let screen = screen(&format!("{name} -h"));
+            assert!(screen.lines().count() <= 25, "{screen}");
+        }
+        for (name, options) in JOBS.iter().flat_map(|(_, commands)| *commands) {
+            let screen = screen(&format!("{name} -h"));
+            for option in options.split_whitespace() {
+                assert!(screen.contains(&format!(" --{option} ")), "--{option}: {screen}");
+            }
+        }
+    }
+
+    /// A new flag should replace one, or become a setting of one.
+    #[test]
+    fn the_help_names_at_most_16_commands_and_95_flags() {
+        assert!(JOBS.iter().map(|(_, commands)| commands.len()).sum::<usize>() <= 16);
+        let visible = all_commands().filter(|name| *name != "planted");
+        let help = String::from_iter(visible.map(|name| screen(&format!("{name} --help"))));
+        let words = help.split(|letter: char| !letter.is_ascii_lowercase() && letter != '-');
+        let flags =
+            BTreeSet::from_iter(words.filter(|word| word.starts_with("--")).chain(["--version"]));
+        assert!(flags.len() <= 95, "{}: {flags:?}", flags.len());
     }
 }

@@ -6,8 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use detsim_campaign::Usage;
-use detsim_campaign::worlds::MakeHosted;
+use detsim_campaign::{MakeHosted, Usage};
 
 /// Replaces this process by `detsim-WORLD`, with the same command line. That program is looked for
 /// beside this one, and then on the `PATH`.

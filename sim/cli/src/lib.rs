@@ -1,8 +1,8 @@
-//! The `detsim` command line: runs, replays, explains, lists and formats scenarios.
+//! The `detsim` command line. It parses arguments, calls a job of `detsim_jobs`, and prints the
+//! result.
 //!
 //! To add custom workloads, nemeses and checkers, write a program that calls [`main`] with its own
-//! registry. All commands of that program can use them. A program can also call a [`sweep`], a
-//! [`nightly`] run, [`rehearse`] or [`enumerate`] itself: their options are plain structs.
+//! registry. All commands of that program can use them.
 //!
 //! Exit codes: 0 all green, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
 //! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
@@ -14,22 +14,20 @@ mod console;
 mod help;
 mod hosted;
 mod output;
+mod overwriting;
+mod renamed;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use clap::{Args, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
-use detsim_campaign::worlds::{self, Provider};
-use detsim_campaign::{USAGE, Usage, binary, interrupt, library};
+use detsim_campaign::{Context, Provider, USAGE, Usage, binary, interrupt};
 
-use args::{ReportArgs, StrictArgs, WorldArgs, time};
 use commands::{
-    bisect, check, completions, diff, explain, list, measure::bench, measure::size, merge, planted,
-    planted_sweep, replay, run, serve, shrink,
+    bench, bisect, check, completions, enumerate, list, planted, rehearse, replay, run, serve,
+    shrink, sweep,
 };
-pub use commands::{enumerate, nightly, rehearse, sweep};
+use console::Console;
 pub use hosted::hand_over;
 
 #[derive(Debug, Parser)]
@@ -58,23 +56,26 @@ enum Command {
     /// Each seed generates a cluster size, server flags, a network, workloads and faults. If you
     /// name scenarios, the sweep runs those with each seed instead.
     ///
-    /// `--show N` prints the scenario of seed N. `detsim replay swarm --seed N` runs it again.
+    /// `--dry-run` prints the scenarios. `detsim replay swarm --seed N` runs one of them again.
     ///
     /// The output folder gets a report (`index.html`), statistics (`sweep.json`), one line per seed
     /// (`sweep.jsonl`), and the details of each failed run.
     Sweep(sweep::Sweep),
     /// Combine the shards of a sweep or nightly run into one report.
-    Merge(merge::Merge),
+    Merge(sweep::Merge),
     /// Sweep new seeds, and compare the failures with earlier nights.
     ///
     /// An archive keeps the seeds and failures of every night. Earlier failures are replayed.
     ///
     /// Once a failure is found, every night fails until you list it in the `--acknowledged` file.
-    Nightly(nightly::Nightly),
+    Nightly(sweep::Nightly),
     /// Repeat one run from its seed, plan or bundle, and look inside it.
     ///
     /// A plan is a scenario with the random choices of one run written out. A bundle is one file
     /// that carries a run to another machine.
+    ///
+    /// To see what one fault changes, use `--without "kill n2"`. To see what a change of code does,
+    /// compare the records that two builds wrote: `detsim replay old.json --diff new.json`.
     Replay(replay::Replay),
     /// Run a cluster with faults on localhost, for your own client.
     ///
@@ -99,7 +100,7 @@ enum Command {
     ///
     /// Each bug must be found. Its scenario must pass without the faults that trigger the bug.
     #[command(hide = true)]
-    Planted(Planted),
+    Planted(planted::Planted),
     /// Crash a member at each disk operation of a scenario in turn.
     ///
     /// A first run counts the disk operations. The scenario then runs again for each operation of
@@ -114,14 +115,6 @@ enum Command {
     ///
     /// The exit code is that of the worst step, or 8 if the backup is damaged.
     Rehearse(Box<rehearse::Rehearse>),
-    /// Write an HTML page with the timeline and findings of one run.
-    Explain(Explain),
-    /// Show two runs side by side, from the first event that differs.
-    ///
-    /// To see what one fault changes: `detsim diff fail-3.plan --without "kill n2"`.
-    ///
-    /// To see what a change of code does, compare the records (`.json`) that two builds wrote.
-    Diff(diff::Diff),
     /// Check histories from detsim, etcd's tests, Jepsen or Porcupine.
     ///
     /// From detsim, it reads records and bundles. From etcd, it reads reports of robustness tests.
@@ -141,23 +134,19 @@ enum Command {
     /// The inputs of a register are {"Op":true} to read and {"Op":false,"Value":5} to write.
     ///
     /// A file is undecided (exit code 6) if it has unsupported client events or nothing to check.
-    Check(Check),
+    Check(check::Check),
     /// Print a shell script that completes commands and scenario names.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Predict latency and outages for your zones, disks and timeouts.
-    ///
-    /// The command simulates the cluster that the options describe. It measures request latency,
-    /// and how long writes stop after the loss of a leader, a host or a zone.
-    ///
-    /// `--world process --server etcd=PATH` measures the same with real processes.
-    Size(Box<size::Size>),
     /// Measure latency, throughput and outages as clients see them.
     ///
     /// By default, it measures simulated clusters under steady load, after their leader is killed,
-    /// and after a restore from a snapshot.
+    /// and after a restore from a snapshot. Options can describe your own cluster and load instead.
+    ///
+    /// With `--outages`, it measures how long writes stop after the loss of a leader, a host or a
+    /// zone, and compares election timeouts.
     ///
     /// To make `detsim run` fail on a slow result, add a line such as `expect p99 put < 20ms` to
     /// the scenario.
@@ -168,114 +157,19 @@ enum Command {
         scenario: String,
     },
     /// List scenarios, statements, workloads, nemeses or checkers.
-    List(List),
+    List(list::List),
     /// Rewrite scenarios and plans in the standard format.
-    Fmt(Fmt),
-}
-
-#[derive(Args, Debug)]
-struct Check {
-    /// History files, records or bundles of runs, or report folders of etcd's robustness tests.
-    #[arg(required = true)]
-    files: Vec<PathBuf>,
-    /// Ignore this field of operations. By default, an unknown field makes a history undecided.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    ignore_field: Vec<String>,
-    /// The initial value of registers and strings, as the history writes it. Default: nil for
-    /// Jepsen, and Go's zero value for Porcupine.
-    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
-    initial: Option<String>,
-    #[command(flatten)]
-    strictness: StrictArgs,
-    #[command(flatten)]
-    report: ReportArgs,
-}
-
-#[derive(Args, Debug)]
-struct Planted {
-    /// Scenarios with planted defects. Default: all of `planted`.
-    scenarios: Vec<String>,
-    /// Time budget per scenario: `10m`, `90s`.
-    #[arg(long, default_value = "2m", value_parser = time)]
-    budget: Duration,
-    /// Look for the defects with a sweep instead, within this total time.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    sweep: Option<Duration>,
-    #[command(flatten)]
-    search: planted_sweep::SearchArgs,
-    /// Measure how far `detsim shrink` reduces each failing run, with this time budget per run.
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
-    shrink: Option<Duration>,
-    /// Measure whether one bug has one signature: compare this many failing seeds of each defect,
-    /// or as many as `--budget` allows.
-    #[arg(long, value_name = "SEEDS", conflicts_with_all = ["sweep", "shrink"])]
-    signatures: Option<std::num::NonZeroUsize>,
-}
-
-#[derive(Args, Debug)]
-struct Explain {
-    /// A scenario's name or file, or the `.plan` or `.json` file of a run.
-    run: String,
-    /// The seed, when the file does not name it.
-    #[arg(long)]
-    seed: Option<u64>,
-    #[command(flatten)]
-    world: WorldArgs,
-    /// Find when the failure became inevitable, and which source of randomness decided it. The run
-    /// is repeated with new random choices from different moments on. TIME limits this search.
-    /// Default: one minute.
-    #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
-          default_missing_value = "1m")]
-    certainty: Option<Duration>,
-    /// Write the page to this file. Default: a new folder in `detsim-out/explain`
-    /// (`reports/out/explain` inside detsim's repository).
-    #[arg(long, short, value_name = "FILE")]
-    out: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
-struct List {
-    /// What to list.
-    #[arg(value_enum, default_value = "scenarios")]
-    what: list::ListTopic,
-    /// List only the scenarios that can run in this world.
-    #[arg(long, value_name = "WORLD")]
-    world: Option<String>,
-    /// Print one JSON object per line.
-    #[arg(long)]
-    json: bool,
-    /// Also list the options that only test detcd's internals.
-    #[arg(long)]
-    all: bool,
-}
-
-#[derive(Args, Debug)]
-struct Fmt {
-    /// Files, folders, or `-` to format standard input to standard output. Default: all scenarios.
-    files: Vec<PathBuf>,
-    /// Report what would change, without changing it.
-    #[arg(long)]
-    check: bool,
+    Fmt(list::Fmt),
 }
 
 /// Parses and executes the process's command line. Scripts may name what the registry has.
-///
-/// # Panics
-///
-/// If the process has already read a script.
 pub fn main(registry: Registry) -> ExitCode {
     main_with(registry, hand_over)
 }
 
 /// Like [`main`], for a program that has a world on another simulator. Its provider can leave the
 /// other such worlds to [`hand_over`].
-///
-/// # Panics
-///
-/// As [`main`].
-pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
-    library::register(registry);
-    worlds::provide(provider);
+pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     if let Some(commit) = option_env!("DETSIM_COMMIT") {
         binary::set_commit(commit);
     }
@@ -283,77 +177,67 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
     if let Err(error) = interrupt::handle_signals() {
         eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
     }
-    let matches = help::command().try_get_matches().unwrap_or_else(|error| {
-        // `git bisect run` would take the usual exit code for a bad commit.
-        let is_git = |it: std::ffi::OsString| it.to_string_lossy().starts_with("--git");
-        if error.use_stderr() && std::env::args_os().any(is_git) {
-            let _ = error.print();
-            std::process::exit(bisect::GIT_ABORT.into());
-        }
-        error.exit()
+    let mut words = Vec::from_iter(std::env::args_os());
+    let parsed = renamed::parse(&help::command(Cli::command()), &mut words, |notice| {
+        eprintln!("{notice}");
     });
-    remove_old_junit(&matches);
-    execute(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+    // `git bisect run` would take the usual exit code of an error for a bad commit.
+    let is_for_git = words.iter().any(|word| word.to_string_lossy().starts_with("--failure-rate"));
+    let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
+    let matches = match parsed {
+        Ok(matches) => matches,
+        Err(error) => {
+            // Nothing more can be said if the terminal is gone.
+            let _ = error.print();
+            return ExitCode::from(if error.use_stderr() { error_code } else { 0 });
+        }
+    };
+    let context = Context {
+        registry,
+        hosted,
+        monitor: &Console::Text,
+        // Printed commands name the program as it was called, so that they work in the same shell.
+        program: std::env::args().next().unwrap_or_else(|| "detsim".to_owned()),
+        command_line: args::own_command(),
+        executable: std::env::current_exe().ok(),
+        ..Context::default()
+    };
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let done = overwriting::prepare(&context, &matches).and_then(|()| execute(&context, cli));
+    interrupt::wait_if_ending();
+    ExitCode::from(done.unwrap_or_else(|Usage(what)| {
+        eprintln!("{what}");
+        if interrupt::is_requested() { interrupt::exit_code(0) } else { error_code }
+    }))
 }
 
-/// A command can end before it writes its report. A CI server must not find an older one then.
-fn remove_old_junit(matches: &clap::ArgMatches) {
-    if let Ok(Some(file)) = matches.try_get_one::<PathBuf>("junit")
-        && file.symlink_metadata().is_ok_and(|found| found.is_file())
-        && std::fs::read_to_string(file).is_ok_and(|text| text.contains("<testsuite"))
-    {
-        // If it cannot be replaced either, the command says so.
-        let _ = std::fs::remove_file(file);
-    }
-    if let Some((_, inner)) = matches.subcommand() {
-        remove_old_junit(inner);
-    }
-}
-
-fn execute(cli: Cli) -> ExitCode {
-    let done = match cli.command {
+/// Returns the command's exit code.
+fn execute(context: &Context, cli: Cli) -> Result<u8, Usage> {
+    match cli.command {
         _ if cli.version => {
             println!("{}", binary::version());
             Ok(0)
         }
-        None => run::run(run::Run::all(cli.how)),
-        Some(Command::Run(command)) => run::run(command),
-        Some(Command::Sweep(command)) => sweep::sweep(&command),
-        Some(Command::Merge(command)) => merge::merge(&command),
-        Some(Command::Nightly(command)) => nightly::nightly(&command),
-        Some(Command::Replay(command)) => replay::replay(&command),
-        Some(Command::Bisect(command)) => bisect::bisect(&command),
-        Some(Command::Serve(command)) => serve::serve(command),
-        Some(Command::Shrink(command)) => shrink::shrink(&command),
-        Some(Command::Enumerate(command)) => enumerate::enumerate(&command).map(|it| it.exit_code),
-        Some(Command::Planted(Planted { scenarios, budget, signatures: Some(seeds), .. })) => {
-            planted::signatures(&scenarios, budget, seeds.get())
-        }
-        Some(Command::Planted(command)) => match (command.sweep, command.shrink) {
-            (Some(budget), _) => planted_sweep::test(&command.scenarios, budget, &command.search),
-            (None, Some(budget)) => planted::shrink(&command.scenarios, command.budget, budget),
-            (None, None) => planted::test(&command.scenarios, command.budget),
-        },
-        Some(Command::Explain(command)) => explain::explain(&command),
-        Some(Command::Rehearse(command)) => rehearse::rehearse(&command).map(|it| it.exit_code),
-        Some(Command::Size(command)) => size::size(&command),
-        Some(Command::Diff(command)) => diff::diff(&command),
-        Some(Command::Check(command)) => check::check(&command),
+        None => run::default_command(context, &cli.how),
+        Some(Command::Run(command)) => run::run(context, command),
+        Some(Command::Sweep(command)) => sweep::sweep(context, command),
+        Some(Command::Merge(command)) => sweep::merge(context, command),
+        Some(Command::Nightly(command)) => sweep::nightly(context, command),
+        Some(Command::Replay(command)) => replay::replay(context, &command),
+        Some(Command::Bisect(command)) => bisect::bisect(context, command),
+        Some(Command::Serve(command)) => serve::serve(context, command),
+        Some(Command::Shrink(command)) => shrink::shrink(context, command),
+        Some(Command::Enumerate(command)) => enumerate::enumerate(context, command),
+        Some(Command::Planted(command)) => planted::planted(context, &command),
+        Some(Command::Rehearse(command)) => rehearse::rehearse(context, *command),
+        Some(Command::Check(command)) => check::check(context, command),
+        Some(Command::Bench(command)) => bench::bench(context, *command),
+        Some(Command::Show { scenario }) => list::show(context, &scenario),
+        Some(Command::List(command)) => list::list(context, &command),
+        Some(Command::Fmt(command)) => list::format(context, &command),
         Some(Command::Completions { shell }) => {
-            print!("{}", completions::script(shell));
+            print!("{}", completions::script(Cli::command(), &context.library(), shell));
             Ok(0)
-        }
-        Some(Command::Bench(command)) => bench::bench(&command),
-        Some(Command::Show { scenario }) => list::show(&scenario),
-        Some(Command::List(command)) => list::list(&command),
-        Some(Command::Fmt(command)) => list::format(&command.files, command.check),
-    };
-    interrupt::wait_if_ending();
-    match done {
-        Ok(code) => ExitCode::from(code),
-        Err(Usage(what)) => {
-            eprintln!("{what}");
-            ExitCode::from(if interrupt::is_requested() { interrupt::exit_code(0) } else { USAGE })
         }
     }
 }

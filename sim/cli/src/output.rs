@@ -1,18 +1,16 @@
-//! What the output of several commands has in common: colours, failure lines and replay commands.
+//! What the output of several commands has in common: colours, failure lines and JUnit XML.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
+use std::path::Path;
 
 use clap::{Args, ValueEnum};
-use detsim::requests;
-use detsim_campaign::interrupt;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
-use detsim_record::{RunRecord, Verdict};
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Conclusion, Usage, folder, interrupt};
+use detsim_jobs::cases::{failure_line, own_case};
+use detsim_record::Verdict;
 use detsim_reports::junit;
 use detsim_reports::summary::Colours;
-use detsim_reports::sweep::requests::Table;
-use detsim_results::command;
 use detsim_results::run_summary::RunSummary;
 
 /// What the summary of an interrupted command says.
@@ -24,7 +22,7 @@ pub struct ColourArgs {
     /// Colours: `auto` uses them in a terminal, unless `NO_COLOR` is set.
     #[arg(
         long,
-        visible_alias = "color",
+        alias = "color",
         value_name = "WHEN",
         num_args = 0..=1,
         require_equals = true,
@@ -58,32 +56,7 @@ impl ColourArgs {
 pub fn overruled(runs: &[RunSummary]) -> String {
     let mut told = BTreeSet::new();
     let firsts = runs.iter().filter(|run| run.overruled.is_some() && told.insert(&run.scenario));
-    firsts.map(|run| at_once(run) + "\n").collect()
-}
-
-/// All requests by all outcomes.
-pub fn request_table() -> Table<'static> {
-    Table { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
-}
-
-/// The line printed as soon as a failure occurs.
-pub fn at_once(summary: &RunSummary) -> String {
-    let verdict = summary.verdict.name();
-    let seed = summary.seed;
-    let signature = match summary.signature.as_str() {
-        "" => String::new(),
-        signature => format!(" {signature}"),
-    };
-    format!(
-        "{verdict}{signature} in {} with seed {seed}: {}",
-        summary.scenario, summary.explanation
-    )
-}
-
-/// A test case for a verdict that is the whole command's, and no single run's.
-pub fn own_case(name: &str, verdict: Verdict, explanation: String) -> RunSummary {
-    let empty = RunSummary::of(&RunRecord::of(name, 0));
-    RunSummary { verdict, explanation, command: String::new(), ..empty }
+    firsts.map(|run| failure_line(run) + "\n").collect()
 }
 
 /// A command's runs and its [own cases](own_case) as JUnit XML. A CI server may read nothing else,
@@ -94,35 +67,13 @@ pub fn junit(runs: &[RunSummary], own: &[RunSummary]) -> String {
     junit::xml(&[runs, own, interrupted.as_slice()].concat())
 }
 
-/// The name this program was invoked by, so that printed commands work in the same shell.
-pub fn program() -> String {
-    std::env::args().next().unwrap_or_else(|| "detsim".to_owned())
+/// The path of a job's main report, if that could be written.
+pub fn index(conclusion: &Conclusion) -> Option<String> {
+    let file = conclusion.directory.join("index.html");
+    file.is_file().then(|| shown(&file))
 }
 
-/// The command that replays a run.
-pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
-    command_on_run("replay", loaded, record, choice)
-}
-
-/// The command line that gives a run to the subcommand with this name.
-pub fn command_on_run(name: &str, loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
-    if choice.endpoints().is_some() {
-        // Nothing replays a run on somebody else's cluster. It can only be repeated.
-        return crate::args::own_command();
-    }
-    command_with(name, loaded, record, &choice.arguments_for(loaded))
-}
-
-/// The same with these arguments for the world.
-pub fn command_with(name: &str, loaded: &Loaded, record: &RunRecord, world: &[String]) -> String {
-    let seed = record.seed.to_string();
-    let program = program();
-    let mut words = vec![program.as_str(), name, &loaded.name];
-    // A generated scenario contains its seed, but `--seed` is needed to generate it again.
-    let is_drawn = matches!(loaded.form, detsim_campaign::library::Form::Drawn);
-    if is_drawn || detsim::run::planned_seed(&loaded.script) != Some(record.seed) {
-        words.extend(["--seed", &seed]);
-    }
-    words.extend(world.iter().map(String::as_str));
-    command::line(words)
+/// Writes a file that an option names.
+pub fn write(file: &Path, contents: String) -> Result<(), Usage> {
+    folder::write(file, contents).map_err(|error| Usage(format!("{}: {error}", shown(file))))
 }

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod apps;
 #[cfg(test)]
+mod arguments;
+#[cfg(test)]
 mod benchmarks;
 #[cfg(test)]
 mod browser;
@@ -212,11 +214,11 @@ fn a_run_is_compared_with_itself_without_one_of_its_lines() {
     let workdir = Workdir::new("diff");
     let script = "cluster n1 n2 n3\nstart all\nworkload register\nat 2s kill leader\nrun 5s\n";
     std::fs::write(workdir.0.join("it"), format!("{script}check all\n")).unwrap();
-    let output = workdir.run(&["diff", "it", "--seed", "3", "--without", "kill"]);
+    let output = workdir.run(&["replay", "it", "--seed", "3", "--without", "kill"]);
     let printed = text(&output.stdout);
     assert!(printed.starts_with("without `at 2s kill leader`\n"), "{printed}");
     assert!(printed.contains("\nidentical until 2.0"), "{printed}");
-    let output = workdir.run(&["diff", "it", "--seed", "3"]);
+    let output = workdir.run(&["replay", "it", "--seed", "3", "--diff"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("--without"), "{}", text(&output.stderr));
 }

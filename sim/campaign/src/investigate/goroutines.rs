@@ -20,12 +20,13 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
         Goroutines { host: host.to_owned(), count, state, frames, place }
     };
     let mut groups: Vec<Goroutines> = counts.into_iter().map(group).collect();
-    groups.sort_by_key(|it| {
+    groups.sort_by_key(|group| {
         let is_held =
-            ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| it.state.contains(how));
-        let is_central =
-            ["etcdserver.", "mvcc.", "lease."].iter().any(|package| it.place.starts_with(package));
-        (!it.frames.iter().any(is_etcds), !is_held, !is_central)
+            ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| group.state.contains(how));
+        let is_central = ["etcdserver.", "mvcc.", "lease."]
+            .iter()
+            .any(|package| group.place.starts_with(package));
+        (!group.frames.iter().any(is_etcds), !is_held, !is_central)
     });
     groups
 }

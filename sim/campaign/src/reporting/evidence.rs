@@ -87,7 +87,8 @@ pub fn beside(page: &Path) -> PathBuf {
 fn destination(page: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(page);
     let own = record.evidence.directory.as_ref();
-    let is_free = |it: &PathBuf| !holds_disks(it) || own.is_some_and(|own| is_same(own.path(), it));
+    let is_free =
+        |path: &PathBuf| !holds_disks(path) || own.is_some_and(|own| is_same(own.path(), path));
     let numbered = (2..).map(|number| usual.with_extension(format!("members-{number}")));
     std::iter::once(usual.clone()).chain(numbered).find(is_free).expect("numbers do not end")
 }

@@ -18,6 +18,14 @@ pub struct Seeds {
 }
 
 impl Seeds {
+    /// All seeds from 1 on.
+    pub const ALL: Seeds = Seeds { first: 1, last: None };
+
+    /// The seeds from 1 to `last`.
+    pub const fn up_to(last: u64) -> Seeds {
+        Seeds { first: 1, last: Some(last) }
+    }
+
     /// A single seed.
     pub const fn one(seed: u64) -> Seeds {
         Seeds { first: seed, last: Some(seed) }
@@ -59,8 +67,12 @@ impl FromStr for Seeds {
             };
             Some(Seeds { first, last })
         });
-        let expected = "expected a range like `1..500`, or `1000..` without an end";
-        read.ok_or_else(|| Usage(expected.to_owned()))
+        read.ok_or_else(|| {
+            Usage(match text.parse::<u64>() {
+                Ok(number) => format!("expected a range: `1..{number}`, or `{number}..{number}`"),
+                Err(_) => "expected a range like `1..500`, or `1000..` without an end".to_owned(),
+            })
+        })
     }
 }
 

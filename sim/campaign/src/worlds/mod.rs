@@ -7,7 +7,7 @@ mod binaries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
@@ -16,6 +16,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Flag, Statement};
 use detsim::language::flags::{SERVER, long};
 use detsim::loop_world;
+use detsim::run::Registry;
 use detsim::swarm::{LIMITS, LONG, SHORT, Scale, Swarm};
 use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
@@ -30,10 +31,10 @@ use detsim_servers::{Server, ServerError};
 
 pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
-use crate::accept::Accepted;
+use crate::criteria::Criteria;
 use crate::library::Loaded;
 use crate::paths::tidy_path;
-use crate::{Usage, header};
+use crate::{Context, MakeHosted, Usage, header};
 
 /// The `Choice::label` of the loop world.
 pub const LOOP: &str = "loop";
@@ -45,31 +46,9 @@ pub struct WorldKind {
     pub name: &'static str,
     /// What it can do at best.
     pub capabilities: &'static [Capability],
-    /// Given its name: why it cannot work here, or else the CPU features that it shows to servers.
-    probe: fn(&'static str) -> Result<Option<String>, Usage>,
+    /// Why it cannot work here, or else the CPU features that it shows to servers.
+    probe: fn() -> Result<Option<String>, Usage>,
     make: Make,
-}
-
-/// Makes a world on another simulator, for a script and a seed.
-pub type MakeHosted = fn(&Script, u64) -> Box<dyn World>;
-
-/// Finds the world on another simulator that has this name, or says why it cannot.
-pub type Provider = fn(&'static str) -> Result<MakeHosted, Usage>;
-
-static PROVIDER: OnceLock<Provider> = OnceLock::new();
-
-/// Says where the worlds `turmoil` and `madsim` come from. This crate links neither simulator.
-///
-/// # Panics
-///
-/// If it is called twice.
-pub fn provide(provider: Provider) {
-    assert!(PROVIDER.set(provider).is_ok(), "a process has one provider of worlds");
-}
-
-fn provided(name: &'static str) -> Result<MakeHosted, Usage> {
-    let lacking = || Usage(format!("this program has no {name} world: see `worlds::provide`"));
-    PROVIDER.get().ok_or_else(lacking)?(name)
 }
 
 /// The loop world's members on the network of another simulator.
@@ -77,9 +56,9 @@ const fn hosted(name: &'static str) -> WorldKind {
     WorldKind {
         name,
         capabilities: loop_world::CARRIED_CAPABILITIES,
-        probe: |name| provided(name).map(|_| None),
+        probe: || Ok(None),
         make: |choice, scenario, _, seed| {
-            let make = provided(choice.kind.name).map_err(|it| WorldError::Harness(it.0))?;
+            let make = choice.hosted.expect("it was found when the world was chosen");
             Ok(make(&scenario.script, seed))
         },
     }
@@ -93,7 +72,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: LOOP,
         capabilities: loop_world::CAPABILITIES,
-        probe: |_| Ok(None),
+        probe: || Ok(None),
         make: |choice, scenario, _, seed| {
             Ok(with_apps(loop_world(&scenario.script, seed), scenario, choice))
         },
@@ -101,7 +80,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: detsim_sandbox::NAME,
         capabilities: detsim_sandbox::CAPABILITIES,
-        probe: |_| match detsim_sandbox::probe() {
+        probe: || match detsim_sandbox::probe() {
             Ok(cpu) => Ok(Some(cpu.to_string())),
             Err(unavailable) => Err(Usage(unavailable.to_string())),
         },
@@ -117,7 +96,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: "process",
         capabilities: detsim_process::CAPABILITIES,
-        probe: |_| Ok(None),
+        probe: || Ok(None),
         make: |choice, scenario, needs, seed| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let options = detsim::run::Options::of(&scenario.script, seed);
@@ -138,7 +117,7 @@ pub static WORLDS: [WorldKind; 5] = [
 static EXTERNAL: WorldKind = WorldKind {
     name: external::NAME,
     capabilities: external::CAPABILITIES,
-    probe: |_| Ok(None),
+    probe: || Ok(None),
     make: |choice, scenario, _, seed| {
         external::refusal(&scenario.script).map_or(Ok(()), |why| Err(WorldError::Harness(why)))?;
         let checks =
@@ -180,6 +159,11 @@ impl WorldKind {
         self.has(Capability::RealProcesses)
     }
 
+    /// Whether it is on another simulator, which only the calling program can provide.
+    fn is_hosted(&self) -> bool {
+        self.name != LOOP && !self.has_servers()
+    }
+
     fn simulates_servers(&self) -> bool {
         self.has_servers() && self.has(Capability::VirtualTime)
     }
@@ -204,22 +188,7 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
     detsim_record::words::and(names.collect()).replace(" and ", " or ")
 }
 
-/// What a user asks of the world. What is left open comes from the scenario's header.
-#[derive(Clone, Debug, Default)]
-pub struct WorldOptions {
-    /// The name of one of the [`WORLDS`].
-    pub world: Option<String>,
-    /// The real servers, each as `etcd=3.7`, `etcd=PATH` or `detcd=PATH`.
-    pub server: Vec<String>,
-    /// Whether real servers use mutual TLS.
-    pub tls: bool,
-    /// Whether the trace hash also covers the memory of real servers.
-    pub hash_memory: bool,
-    /// The known defects that fail no run.
-    pub accepted: Accepted,
-}
-
-impl WorldOptions {
+impl Context {
     /// The world for a scenario that runs in `usual` unless it is asked otherwise.
     fn world_or(&self, usual: &'static WorldKind) -> &str {
         let fits = usual.has_servers() || self.server.is_empty();
@@ -234,8 +203,9 @@ pub struct Choice {
     servers: Vec<Server>,
     environment: Option<Environment>,
     audience: Option<Audience>,
-    /// The known defects of these servers that all runs accept.
-    pub accepted: Accepted,
+    hosted: Option<MakeHosted>,
+    /// What counts as a failure in its runs.
+    pub criteria: Criteria,
     /// A remark for the runs of a file whose own world or server the options have replaced.
     pub replacement: Option<String>,
     /// Why a recorded plan cannot give the same run here, if that is known before it runs.
@@ -258,7 +228,8 @@ impl Default for Choice {
             servers: Vec::new(),
             environment: None,
             audience: None,
-            accepted: Accepted::default(),
+            hosted: None,
+            criteria: Criteria::default(),
             replacement: None,
             difference: None,
             warnings: Vec::new(),
@@ -278,8 +249,8 @@ impl Choice {
     ///
     /// If there is no such world or program, the options are not for this world or this build, or
     /// the world cannot work on this machine.
-    pub fn new(options: &WorldOptions) -> Result<Choice, Usage> {
-        Choice::completed(options, &Environment::default())
+    pub fn new(context: &Context) -> Result<Choice, Usage> {
+        Choice::completed(context, &Environment::default())
     }
 
     /// For each scenario what [`Choice::of_plan`] chooses, and for generated ones, if there are
@@ -291,19 +262,19 @@ impl Choice {
     pub fn of_each(
         scenarios: &[Loaded],
         generates: bool,
-        options: &WorldOptions,
+        context: &Context,
     ) -> Result<Choice, Usage> {
-        if options.world.is_none() {
+        if context.world.is_none() {
             require_one_program(scenarios)?;
         }
         let mut own = BTreeMap::new();
         for scenario in scenarios.iter().filter(|it| header::read(&it.story) != Ok(None)) {
-            own.insert(scenario.name.clone(), Choice::of_plan(scenario, options)?);
+            own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
         let others = match own.values().next() {
             // The default world is then not needed, and may not fit the options.
             Some(first) if !generates && own.len() == scenarios.len() => first.clone(),
-            _ => Choice::new(options)?,
+            _ => Choice::new(context)?,
         };
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
         Ok(Choice { own, warnings, ..others })
@@ -314,12 +285,16 @@ impl Choice {
     /// # Errors
     ///
     /// If a scenario would change the cluster, or that does not serve.
-    pub fn external(cluster: external::Cluster, scenarios: &[Loaded]) -> Result<Choice, Usage> {
+    pub fn external(
+        cluster: &external::Cluster,
+        scenarios: &[Loaded],
+        context: &Context,
+    ) -> Result<Choice, Usage> {
         for scenario in scenarios {
             let refusal = external::refusal(&scenario.script);
             refusal.map_or(Ok(()), |why| Err(Usage(format!("{}: {why}", scenario.name))))?;
         }
-        let world = ExternalWorld::connect(&cluster, false);
+        let world = ExternalWorld::connect(cluster, false);
         let version =
             world.map_err(|error| Usage(format!("--endpoints: {error}")))?.version.clone();
         let server = ServerBinary {
@@ -332,12 +307,9 @@ impl Choice {
         let world = EXTERNAL.name.to_owned();
         let servers = vec![server];
         let environment = Some(Environment { world, servers, ..Environment::default() });
-        Ok(Choice { kind: &EXTERNAL, environment, external: Some(cluster), ..Choice::default() })
-    }
-
-    /// How many endpoints the running cluster has, if this is one.
-    pub fn endpoints(&self) -> Option<usize> {
-        self.external.as_ref().map(|it| it.endpoints.len())
+        let external = Some(cluster.clone());
+        let criteria = context.criteria.clone().without_defects();
+        Ok(Choice { kind: &EXTERNAL, environment, external, criteria, ..Choice::default() })
     }
 
     /// The choice for the scenario with this name.
@@ -368,17 +340,17 @@ impl Choice {
     /// # Errors
     ///
     /// As [`Choice::new`], and if the plan's servers cannot be found.
-    pub fn of_plan(plan: &Loaded, options: &WorldOptions) -> Result<Choice, Usage> {
+    pub fn of_plan(plan: &Loaded, context: &Context) -> Result<Choice, Usage> {
         let wrong = |what: String| Usage(format!("{}: {what}", plan.name));
         let Some(then) = header::read(&plan.story).map_err(wrong)? else {
-            return Choice::new(options);
+            return Choice::new(context);
         };
-        let world = match &options.world {
+        let world = match &context.world {
             Some(world) => world,
             None => {
                 let own =
                     WorldKind::named(&then.world).map_err(|why| wrong(format!("World: {why}")))?;
-                options.world_or(own)
+                context.world_or(own)
             }
         };
         if !then.servers.is_empty()
@@ -388,13 +360,13 @@ impl Choice {
             return Err(wrong(format!("`# Server:` needs the world {worlds}, not {}", then.world)));
         }
         let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
-        if options.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
+        if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
             // A plan may come from anybody.
             let what = "its `app` lines would run as commands on this machine; to allow that, pass";
             return Err(wrong(format!("{what} --world {world}")));
         }
-        let options = WorldOptions { world: Some(world.to_owned()), ..options.clone() };
-        let mut choice = Choice::completed(&options, &then)?;
+        let context = Context { world: Some(world.to_owned()), ..context.clone() };
+        let mut choice = Choice::completed(&context, &then)?;
         choice.replacement = choice.replacement_of(&then);
         let now = choice.environment().filter(|now| now.world == then.world);
         if let Some(change) = now.and_then(|now| now.change_since(&then)) {
@@ -431,25 +403,27 @@ impl Choice {
     }
 
     /// The choice of the options, with what they leave open from an earlier run.
-    fn completed(options: &WorldOptions, then: &Environment) -> Result<Choice, Usage> {
-        let kind = WorldKind::named(options.world_or(&WORLDS[0]));
+    fn completed(context: &Context, then: &Environment) -> Result<Choice, Usage> {
+        let kind = WorldKind::named(context.world_or(&WORLDS[0]));
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
-        kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
-        kind.admit("--tls", options.tls, WorldKind::has_servers)?;
-        kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
-        let accepted = options.accepted.clone();
-        let cpu = (kind.probe)(kind.name)?;
+        kind.admit("--server", !context.server.is_empty(), WorldKind::has_servers)?;
+        kind.admit("--tls", context.tls, WorldKind::has_servers)?;
+        kind.admit("--hash-memory", context.hash_memory, WorldKind::simulates_servers)?;
+        let criteria = context.criteria.clone();
+        let cpu = (kind.probe)()?;
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
             let environment = (kind.name != WORLDS[0].name).then_some(named);
-            return Ok(Choice { kind, environment, ..Choice::default() });
+            let hosted = kind.is_hosted().then(|| (context.hosted)(kind.name)).transpose()?;
+            let criteria = criteria.without_defects();
+            return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
         }
-        let programs: Vec<PathBuf> = match (&*options.server, &*then.servers) {
+        let programs: Vec<PathBuf> = match (&*context.server, &*then.servers) {
             ([], []) => vec![beside(kind.name)?],
             ([], recorded) => recorded.iter().map(find_again).collect::<Result<_, _>>()?,
             (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
         };
-        let has_tls = options.tls || then.has_tls;
+        let has_tls = context.tls || then.has_tls;
         let unusable = |error: ServerError| Usage(format!("--server: {error}"));
         let programs: Vec<&Path> = programs.iter().map(PathBuf::as_path).collect();
         let servers = detsim_servers::identify(&programs).map_err(unusable)?;
@@ -458,9 +432,9 @@ impl Choice {
             servers: servers.iter().map(binary).collect::<Result<_, _>>().map_err(unusable)?,
             cpu,
             has_tls,
-            hashes_memory: options.hash_memory || then.hashes_memory && kind.simulates_servers(),
+            hashes_memory: context.hash_memory || then.hashes_memory && kind.simulates_servers(),
         };
-        Ok(Choice { kind, servers, environment: Some(environment), accepted, ..Choice::default() })
+        Ok(Choice { kind, servers, environment: Some(environment), criteria, ..Choice::default() })
     }
 
     /// The kind of world.
@@ -551,8 +525,7 @@ impl Choice {
     pub fn arguments(&self) -> Vec<String> {
         let plain = || vec!["--world".to_owned(), self.kind.name.to_owned()];
         let mut arguments = self.environment().map_or_else(plain, Environment::arguments);
-        arguments
-            .extend(self.accepted.argument().into_iter().flat_map(|it| ["--accept".into(), it]));
+        arguments.extend(self.criteria.arguments());
         arguments
     }
 
@@ -560,7 +533,7 @@ impl Choice {
     pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
         let own = self.of(&scenario.name);
         let is_default = own.environment.is_none() && header::read(&scenario.story) == Ok(None);
-        if is_default { Vec::new() } else { own.arguments() }
+        if is_default { own.criteria.arguments() } else { own.arguments() }
     }
 
     /// What generates scenarios that the world and its servers can run.
@@ -569,7 +542,7 @@ impl Choice {
     ///
     /// If the world cannot be made.
     pub fn swarm(&self) -> Result<Swarm, Usage> {
-        let asking = Loaded::new("", Script::default());
+        let asking = Loaded::new("", Script::default(), Registry::BUILT_IN);
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
         let world = world.map_err(|error| Usage(error.to_string()))?;
         let mut capabilities = world.capabilities().clone();
@@ -588,7 +561,7 @@ impl Choice {
             servers.iter().all(|server| server.flags(&launch).is_ok())
         });
         let has_etcd = self.servers.iter().any(|server| server.release.is_some());
-        let accept = self.accepted.of_generated().filter(|_| has_etcd);
+        let accept = self.criteria.of_generated().filter(|_| has_etcd);
         let can_lower = |name: &&str| {
             capabilities.has(Capability::GoVariables)
                 && self.servers.iter().any(|it| has_variable(&it.program, name))
@@ -641,7 +614,7 @@ pub fn test_name(scenario: &str, label: &str) -> String {
 fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
     let named = scenarios.iter().filter_map(|it| header::read(&it.story).ok()?);
     let kinds = named.filter_map(|it| WorldKind::named(&it.world).ok());
-    let hosted = kinds.filter(|it| it.name != LOOP && !it.has_servers()).map(|it| it.name);
+    let hosted = kinds.filter(|it| it.is_hosted()).map(|it| it.name);
     match Vec::from_iter(BTreeSet::from_iter(hosted))[..] {
         [one, other, ..] => Err(Usage(format!(
             "scenarios for the {one} and {other} worlds cannot run together: use one command for \

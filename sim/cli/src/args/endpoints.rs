@@ -3,23 +3,23 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use detsim_campaign::Usage;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, Usage};
 use detsim_process::external::Cluster;
 use detsim_servers::tls::{ClientFiles, Tls};
+
+use super::Configure;
 
 /// The port of etcd's clients.
 const PORT: u16 = 2379;
 
 /// Options that select a running cluster.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Debug)]
 #[command(next_help_heading = "A cluster that already runs")]
 pub struct EndpointArgs {
     /// Send the requests to these members, and start none. detsim writes only below a new prefix,
     /// removes that, and refuses every statement that would change the cluster.
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["world", "server", "tls"])]
-    pub endpoints: Vec<String>,
+    endpoints: Vec<String>,
     /// Each run's keys are below a random name within this prefix. Default: /detsim.
     #[arg(long, value_name = "KEY", requires = "endpoints")]
     prefix: Option<String>,
@@ -63,12 +63,14 @@ fn parse(url: &str) -> Result<((String, u16), Option<bool>), Usage> {
     is_host.then(|| ((host.trim_matches(['[', ']']).to_owned(), port), has_tls)).ok_or_else(wrong)
 }
 
-impl EndpointArgs {
-    /// The running cluster as the world of these scenarios; `None` without `--endpoints`.
-    pub fn choose(&self, scenarios: &[Loaded]) -> Result<Option<Choice>, Usage> {
-        self.cluster()?.map(|cluster| Choice::external(cluster, scenarios)).transpose()
+impl Configure for EndpointArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        context.cluster = self.cluster()?;
+        Ok(())
     }
+}
 
+impl EndpointArgs {
     fn cluster(&self) -> Result<Option<Cluster>, Usage> {
         let parsed = self.endpoints.iter().map(|url| parse(url)).collect::<Result<Vec<_>, _>>()?;
         let files = ClientFiles {

@@ -1,35 +1,34 @@
 //! The options that several commands share. Each has one definition, and so one meaning.
 
-mod campaign;
-pub mod disks;
 mod endpoints;
+mod job;
 mod world;
 
-use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::Args;
 use detsim::language::value::{Value, ValueType, duration};
-use detsim_campaign::Usage;
+use detsim_campaign::{Context, Usage};
 
-pub use self::campaign::{
-    CampaignArgs, DemandArgs, FormatArgs, ReportArgs, StrictArgs, WorkerArgs,
-};
 pub use self::endpoints::{EndpointArgs, own_command};
-pub use self::world::{AcceptArgs, FileArgs, WorldArgs};
+pub use self::job::{CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorkerArgs};
+pub use self::world::{DiskArgs, WorldArgs};
 
-/// Options as the command line has them by default, given the arguments that it requires.
-pub fn defaults<T: Args>(required: &[&OsStr]) -> T {
-    let command = T::augment_args(clap::Command::new("defaults").no_binary_name(true));
-    let matches = command.try_get_matches_from(required).expect("nothing else is required");
-    T::from_arg_matches(&matches).expect("the defaults are valid")
+/// A group of options that sets a part of a job's context.
+pub trait Configure {
+    /// Fails if a value is wrong, or a file that it names cannot be read.
+    fn configure(&self, context: &mut Context) -> Result<(), Usage>;
 }
 
-/// The parser of an option whose value is written as in a scenario.
-pub fn value(kind: ValueType) -> impl Fn(&str) -> Result<Value, String> + Clone {
-    move |text| {
-        kind.read(text).ok_or_else(|| format!("expected {}, found `{text}`", kind.describe()))
-    }
+/// The program's context with these options.
+pub fn configured(program: &Context, groups: &[&dyn Configure]) -> Result<Context, Usage> {
+    let mut context = program.clone();
+    groups.iter().try_for_each(|group| group.configure(&mut context))?;
+    Ok(context)
+}
+
+/// Parses a duration that may be zero.
+pub fn time_or_zero(text: &str) -> Result<Duration, Usage> {
+    if duration(text) == Some(Duration::ZERO) { Ok(Duration::ZERO) } else { time(text) }
 }
 
 /// Parses a percentage, and returns it in parts of 10,000.

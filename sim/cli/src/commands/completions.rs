@@ -3,35 +3,30 @@
 use std::collections::BTreeSet;
 
 use clap::builder::PossibleValuesParser;
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 use clap_complete::Shell;
 use detsim_campaign::library::Library;
-
-use crate::Cli;
-use crate::commands::sweep;
+use detsim_jobs::sweep;
 
 /// The (subcommand, argument) pairs that take scenarios.
-const SCENARIOS: [(&str, &str); 6] = [
+const SCENARIOS: [(&str, &str); 5] = [
     ("run", "scenarios"),
     ("show", "scenario"),
-    ("replay", "plan"),
+    ("replay", "run"),
     ("enumerate", "scenario"),
-    ("explain", "run"),
     ("planted", "scenarios"),
 ];
 
 /// The completion script for a shell.
-pub fn script(shell: Shell) -> String {
-    let library = Library::find();
+pub fn script(mut cli: Command, library: &Library, shell: Shell) -> String {
     let groups = library.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
     let names: BTreeSet<&str> = library.names().chain(groups).chain([sweep::NAME]).collect();
     // clap needs `'static` names. Leaking is harmless, since the program exits next.
     let names = names.into_iter().map(|name| &*Box::leak(Box::<str>::from(name)));
     let names: Vec<&'static str> = names.collect();
-    let mut cli = Cli::command();
     for (command, argument) in SCENARIOS {
-        let known = |it: Arg| it.value_parser(PossibleValuesParser::new(names.clone()));
-        cli = cli.mut_subcommand(command, |it: Command| it.mut_arg(argument, known));
+        let known = |argument: Arg| argument.value_parser(PossibleValuesParser::new(names.clone()));
+        cli = cli.mut_subcommand(command, |command| command.mut_arg(argument, known));
     }
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut cli, "detsim", &mut text);
@@ -55,12 +50,15 @@ fn arguments(cli: &Command) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+    use detsim_campaign::Context;
+
     use super::*;
 
     #[test]
     fn completions_include_scenarios_groups_and_list_topics() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            let script = script(shell);
+            let script = script(crate::Cli::command(), &Context::default().library(), shell);
             for word in ["partition/leader-with-minority", "partition", "swarm", "nemeses"] {
                 assert!(script.contains(word), "{shell} does not know {word}");
             }

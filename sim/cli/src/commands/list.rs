@@ -4,7 +4,7 @@
 use std::io::Read;
 use std::path::PathBuf;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 use detsim::check::{Checker, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::promises::check_of;
@@ -12,14 +12,15 @@ use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
-use detsim_campaign::library::{Library, Loaded, canonical, registry};
+use detsim_campaign::library::{Library, Loaded, canonical};
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
-use detsim_campaign::{USAGE, Usage};
+use detsim_campaign::{Context, USAGE, Usage};
 use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 
-use crate::List;
+/// The groups of built-in scenarios that test detsim and detcd themselves, and not etcd.
+const OWN_TESTS: [&str; 4] = ["exemptions/", "findings/", "near-miss/", "planted/"];
 
 /// The options that only test detcd's internals.
 const INTERNAL: [&str; 10] = [
@@ -34,6 +35,31 @@ const INTERNAL: [&str; 10] = [
     "read-rounds",
     "planted",
 ];
+
+#[derive(Args, Debug)]
+pub struct List {
+    /// What to list.
+    #[arg(value_enum, default_value = "scenarios")]
+    what: ListTopic,
+    /// List only the scenarios that can run in this world.
+    #[arg(long, value_name = "WORLD")]
+    world: Option<String>,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
+    /// Also list the scenarios and options that only test detsim and detcd themselves.
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct Fmt {
+    /// Files, folders, or `-` to format standard input to standard output. Default: all scenarios.
+    files: Vec<PathBuf>,
+    /// Report what would change, without changing it.
+    #[arg(long)]
+    check: bool,
+}
 
 /// What can be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -63,22 +89,24 @@ pub enum ListTopic {
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
-pub(crate) fn list(command: &List) -> Result<u8, Usage> {
-    let world = command.world.as_deref();
+pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
+    let registry = context.registry;
     let is_json = command.json;
     match command.what {
-        ListTopic::Scenarios => list_scenarios(Library::find().select(&[])?, world, is_json)?,
-        ListTopic::Profiles => list_scenarios(Library::built_in("profiles")?, world, is_json)?,
+        ListTopic::Scenarios => list_scenarios(context.library().select(&[])?, command)?,
+        ListTopic::Profiles => {
+            list_scenarios(Library::embedded(registry).group("profiles")?, command)?
+        }
         ListTopic::Statements => {
             let rows = examples().map(|it| (it.keyword(), it.text.to_owned(), it.meaning));
             list_examples(rows, is_json);
         }
-        ListTopic::Grammar => println!("{:#}", textmate_grammar(registry().vocabulary())),
-        ListTopic::Workloads => list_entries(registry().vocabulary().workloads, is_json),
-        ListTopic::Nemeses => list_entries(registry().vocabulary().nemeses, is_json),
+        ListTopic::Grammar => println!("{:#}", textmate_grammar(registry.vocabulary())),
+        ListTopic::Workloads => list_entries(registry.vocabulary().workloads, is_json),
+        ListTopic::Nemeses => list_entries(registry.vocabulary().nemeses, is_json),
         ListTopic::Options => {
             let is_listed = |option: &&Parameter| command.all || !INTERNAL.contains(&option.name);
-            list_parameters("", registry().vocabulary().options.iter().filter(is_listed), is_json);
+            list_parameters("", registry.vocabulary().options.iter().filter(is_listed), is_json);
         }
         ListTopic::Flags => {
             let example = |name: &str, value: &str| format!("{name}={value}");
@@ -95,7 +123,7 @@ pub(crate) fn list(command: &List) -> Result<u8, Usage> {
                 let rules: Vec<&str> = checker.rules().map(Rule::name).collect();
                 list_checker(checker.name(), checker.description(), &rules, is_json);
             }
-            for name in registry().checkers() {
+            for name in registry.checkers() {
                 list_checker(name, "registered by this program", &[], is_json);
             }
         }
@@ -151,9 +179,14 @@ fn list_exemption(exemption: Exemption, is_json: bool) {
 }
 
 /// Lists all scenarios, or those that a world can run.
-fn list_scenarios(all: Vec<Loaded>, world: Option<&str>, is_json: bool) -> Result<(), Usage> {
-    let only = world.map(WorldKind::named).transpose();
+fn list_scenarios(mut all: Vec<Loaded>, command: &List) -> Result<(), Usage> {
+    let only = command.world.as_deref().map(WorldKind::named).transpose();
     let only = only.map_err(|what| Usage(format!("--world: {what}")))?;
+    let is_left_out = |scenario: &mut Loaded| {
+        let is_own_test = OWN_TESTS.iter().any(|group| scenario.name.starts_with(group));
+        is_own_test && !command.all && scenario.is_shipped()
+    };
+    let left_out = all.extract_if(.., is_left_out).count();
     for scenario in all {
         let needs = scenario.needs();
         let able = WORLDS.iter().filter(|world| needs.iter().all(|need| world.has(*need)));
@@ -163,18 +196,23 @@ fn list_scenarios(all: Vec<Loaded>, world: Option<&str>, is_json: bool) -> Resul
         }
         let story = scenario.description();
         let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
-        if is_json {
+        if command.json {
             println!("{line}");
         } else {
             println!("{:32} {story}", scenario.name);
         }
     }
+    if left_out > 0 {
+        eprintln!(
+            "`--all` also lists the {left_out} scenarios that test detsim and detcd themselves"
+        );
+    }
     Ok(())
 }
 
 /// Prints a scenario, or the plan of a run.
-pub(crate) fn show(named: &str) -> Result<u8, Usage> {
-    print!("{}", Library::find().one(named)?.text());
+pub fn show(context: &Context, named: &str) -> Result<u8, Usage> {
+    print!("{}", context.library().one(named)?.text());
     Ok(0)
 }
 
@@ -237,22 +275,23 @@ fn parameter_json(parameter: &Parameter) -> serde_json::Value {
     })
 }
 
-/// Formats files, or with `is_check` only lists those not in canonical form.
-pub(crate) fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
+/// Formats files, or only lists those not in canonical form.
+pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
+    let files = &command.files[..];
     if files == [PathBuf::from("-")] {
         let mut text = String::new();
         std::io::stdin()
             .read_to_string(&mut text)
             .map_err(|error| Usage(format!("standard input: {error}")))?;
-        print!("{}", canonical("-", &text)?);
+        print!("{}", canonical("-", &text, context.registry)?);
         return Ok(0);
     }
     let expand = |path: &PathBuf| match path.is_dir() {
-        true => Library::in_folder(path).files(),
+        true => Library::in_folder(path, context.registry).files(),
         false => vec![path.clone()],
     };
     let files = match files {
-        [] => Library::find().files(),
+        [] => context.library().files(),
         some => some.iter().flat_map(expand).collect(),
     };
     let mut changed = 0;
@@ -261,7 +300,7 @@ pub(crate) fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
         let name = shown(file);
         let fail = |error: std::io::Error| Usage(format!("{name}: {error}"));
         let text = std::fs::read_to_string(file).map_err(fail)?;
-        let formatted = match canonical(&name, &text) {
+        let formatted = match canonical(&name, &text, context.registry) {
             Ok(formatted) => formatted,
             Err(Usage(what)) => {
                 errors.push(what);
@@ -273,12 +312,12 @@ pub(crate) fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
         }
         changed += 1;
         println!("{name}");
-        if !is_check {
+        if !command.check {
             write(file, formatted).map_err(fail)?;
         }
     }
     if !errors.is_empty() {
         return Err(Usage(errors.join("\n")));
     }
-    Ok(if is_check && changed > 0 { USAGE } else { 0 })
+    Ok(if command.check && changed > 0 { USAGE } else { 0 })
 }

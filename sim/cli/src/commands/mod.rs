@@ -1,22 +1,17 @@
-//! The subcommands of `detsim`. One that makes many runs gives its cases to a
-//! [`detsim_campaign::Campaign`], and reads the results.
+//! The subcommands of `detsim`. Each turns its arguments into the options of a job, calls that, and
+//! prints the result.
 
-pub(super) mod bisect;
-mod certainty;
-pub(super) mod check;
-pub(super) mod completions;
-pub(super) mod diff;
+pub mod bench;
+pub mod bisect;
+pub mod check;
+pub mod completions;
 pub mod enumerate;
-pub(super) mod explain;
-pub(super) mod list;
-pub(super) mod measure;
-pub(super) mod merge;
-pub mod nightly;
-pub(super) mod planted;
-pub(super) mod planted_sweep;
+pub mod list;
+pub mod planted;
 pub mod rehearse;
-pub(super) mod replay;
-pub(super) mod run;
-pub(super) mod serve;
-pub(super) mod shrink;
+pub mod replay;
+pub mod run;
+pub mod serve;
+pub mod shrink;
 pub mod sweep;
+mod tour;

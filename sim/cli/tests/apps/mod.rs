@@ -208,7 +208,7 @@ fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
     let checked = "wait 15s\nexpect checked \"events of p, against the cluster's history\"\n\
                    expect checked \"watches on applications required\"\ncheck all";
     let slower = scenario.replace("500ms", "3s").replace("check all", checked);
-    assert_prints(&workdir, &slower, "--strict", " 1  passed");
+    assert_prints(&workdir, &slower, "--fail-on=caveats", " 1  passed");
 
     let unchecked = "the calls of w to p that were not decoded";
     assert_prints(&workdir, &scenario, &format!("{} --json", worlds()[1]), unchecked);
@@ -226,7 +226,7 @@ fn an_application_with_a_store_of_its_own_must_keep_its_writes() {
     for (how, expected) in [("", " 1  passed"), (" wipe", "safety app/write-not-kept")] {
         let rest = format!("kill p\nstart p{how}\nwait 5s\n");
         let scenario = with_server(store, &rest);
-        assert_prints(&workdir, &scenario, "--strict", expected);
+        assert_prints(&workdir, &scenario, "--fail-on=caveats", expected);
     }
 }
 
@@ -274,7 +274,7 @@ fn what_an_operator_does_is_no_finding() {
             "cluster n1 n2 n3\napp a1 cmd=\"{command}\"\nstart all\nwait 6s\nstart a1\n\
              expect a1 exits code=0\nwait 3s\nconverge\ncheck all\n"
         );
-        assert_prints(&workdir, &scenario, "--strict", " 1  passed");
+        assert_prints(&workdir, &scenario, "--fail-on=caveats", " 1  passed");
     }
 }
 

@@ -55,7 +55,7 @@ fn sound_clients_survive_the_faults_that_are_aimed_at_them() {
     ] {
         sweep(
             &workdir,
-            &[&client(task), "--seeds=1..16", "--restore", "--fail-on-warnings"],
+            &[&client(task), "--seeds=1..16", "--restore", "--fail-on=warnings"],
             0,
             &met,
         );
@@ -82,7 +82,7 @@ fn each_flaw_is_noticed_without_an_assertion() {
     ] {
         sweep(&workdir, &[&client(task), seeds], 0, &[warning]);
     }
-    let failing = [&client("register give-up"), "--seeds=1..1", "--fail-on-warnings", "--out=out"];
+    let failing = [&client("register give-up"), "--seeds=1..1", "--fail-on=warnings", "--out=out"];
     sweep(&workdir, &failing, 3, &["liveness app/not-registered", "replay out/app-1.scenario"]);
     for file in ["out/app-1.scenario", "out/app-1.plan"] {
         assert_eq!(workdir.run(&["replay", file]).status.code(), Some(3));
@@ -119,7 +119,7 @@ fn a_sweep_says_when_it_has_not_tested_its_application() {
     sweep(&workdir, &["--app=false", "--seeds=1..1"], 4, &["app without faults"]);
     sweep(
         &workdir,
-        &[&long_test.replace("exit 1", "exit 0"), "--show=1"],
+        &[&long_test.replace("exit 1", "exit 0"), "--dry-run", "--seed=1"],
         0,
         &["a1 exits after 180"],
     );

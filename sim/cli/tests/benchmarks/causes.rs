@@ -3,28 +3,27 @@
 use super::{Measured, Workdir};
 
 fn bench(workdir: &Workdir, options: &str) -> Measured {
-    Measured::of(workdir, &format!("bench --reads 0% --time 1s --warm-up 500ms {options}"), "")
+    Measured::of(workdir, &format!("bench --load reads=0% --time 1s --warm-up 500ms {options}"), "")
 }
 
 #[test]
 fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
     let workdir = Workdir::new("closed-loop");
-    let cluster =
-        "--zones a=3 --local-rtt 2ms --rtt a-z=20ms --client-zone z --sync 3ms --seeds 1..1";
-    bench(&workdir, &format!("{cluster} --clients 1 --via leader"))
+    let cluster = "--zones a=3 --rtt local=2ms,a-z=20ms --client-zone z --sync 3ms --seeds 1..1";
+    bench(&workdir, &format!("{cluster} --load clients=1,via=leader"))
         .says(0, "A closed loop hides stalls")
         .has("put.mean_ns", 24.5e6..26e6)
         .has("put.achieved_per_s", 38.0..42.0)
         .has("write.network_ns", 21.9e6..22.1e6)
         .has("write.disk_ns", 2.5e6..3.1e6)
         .has("write.waiting_ns", 0.0..0.5e6);
-    bench(&workdir, &format!("{cluster} --clients 4 --via follower"))
+    bench(&workdir, &format!("{cluster} --load clients=4,via=follower"))
         .has("put.achieved_per_s", 110.0..152.0)
         .has("write.network_ns", 23.9e6..24.1e6);
-    bench(&workdir, "--zones a=1 --rtt a-z=400ms --client-zone z --clients 9 --seeds 1..1")
+    bench(&workdir, "--zones a=1 --rtt a-z=400ms --client-zone z --load clients=9 --seeds 1..1")
         .says(0, "held")
         .has("put.p50_ns", 400e6..410e6);
-    bench(&workdir, "--via n4").says(2, "n1 to n3");
+    bench(&workdir, "--load via=n4").says(2, "n1 to n3");
     bench(&workdir, "--rtt a-b=9ms --client-zone z").says(2, "`z` has no members");
 }
 
@@ -32,17 +31,17 @@ fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
 fn each_connection_has_a_window_of_its_own() {
     let workdir = Workdir::new("connections");
     // Five values fit into five initial windows, but need three round trips of one.
-    let load = "bench --zones a=1 --rtt a-z=100ms --client-zone z --clients 5 --value-size 12KB \
-                --reads 0% --warm-up 0s --time 600ms --seeds 1..1 --connections";
+    let load = "bench --zones a=1 --rtt a-z=100ms --client-zone z --load clients=5,size=12KB \
+                --load reads=0% --warm-up 0s --time 600ms --seeds 1..1 --load connections";
     let served = [1, 5]
-        .map(|count| Measured::of(&workdir, &format!("{load} {count}"), "").all("put.count")[0]);
+        .map(|count| Measured::of(&workdir, &format!("{load}={count}"), "").all("put.count")[0]);
     assert!(served[0] < served[1], "{served:?}");
 }
 
 #[test]
 fn the_leader_is_tried_in_each_of_unequal_zones() {
     let workdir = Workdir::new("leaders");
-    let zones = "--load 60/s --rtt a-b=2ms,a-c=40ms,b-c=40ms --via leader --sync 5ms";
+    let zones = "--load 60/s,via=leader --rtt a-b=2ms,a-c=40ms,b-c=40ms --sync 5ms";
     let all = bench(&workdir, zones);
     all.says(0, "Keep the leader in zone a or b");
     assert!(all.csv.contains(",c,3,write.p50_ns,4"), "{}", all.csv);
@@ -86,12 +85,12 @@ fn a_hundred_ramps_that_cannot_saturate_have_no_saturation_point() {
 #[test]
 fn only_blk_throttle_stalls_a_disk_that_is_at_its_limit() {
     let workdir = Workdir::new("throttle");
-    let load = "--zones a=1 --sync 1ms --iops 600 --load 500/s --seeds 1..1";
+    let load = "--zones a=1 --sync 1ms --disk iops=600 --load 500/s --seeds 1..1";
     bench(&workdir, load)
         .says(0, "like cloud volumes")
         .says(0, "disk IOPS of n1")
         .has("put.p50_ns", 4e6..12e6);
-    bench(&workdir, &format!("{load} --throttle blk-throttle"))
+    bench(&workdir, &format!("{load} --disk throttle=blk-throttle"))
         .says(0, "3 requests")
         .has("put.p50_ns", 15e6..90e6);
 }
@@ -118,7 +117,7 @@ fn neither_reads_nor_faults_nor_earlier_loads_nor_a_quota_mislead_a_ramp() {
     let light = "workload kv rate=50/s..200/s";
     of(&format!("at 500ms kill leader / {light}")).says(0, "above the ramp");
     of(&format!("{light} / warm-up 1s / kill leader")).says(0, "above the ramp");
-    bench(&workdir, "--flag quota-backend-bytes=2000000 --value-size 2KB --load 50/s..1000/s")
+    bench(&workdir, "--flag quota-backend-bytes=2000000 --load 50/s..1000/s,size=2KB")
         .says(6, "unknown");
 }
 

@@ -88,11 +88,14 @@ fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
     let stuck = "cluster n1 / start all / put a b / workload kv / run 1s / pause n1 / run 3s / expect errors all < 1%";
     Measured::of(&workdir, "bench it --seeds 1..1", stuck).says(7, "had no answer yet");
     let full =
-        "bench --seeds 1..1 --zones a=1 --time 2s --reads 95% --flag quota-backend-bytes=1000";
+        "bench --seeds 1..1 --zones a=1 --time 2s --load reads=95% --flag quota-backend-bytes=1000";
     Measured::of(&workdir, full, "").says(7, "database space exceeded");
     let locks = "cluster n1 / start all / put a b / workload lock / run 1s / expect p90 all < 1s / check all";
-    Measured::of(&workdir, "bench it --seeds 1..1 --strict", locks).says(6, "has no rate");
-    assert_eq!(workdir.run(&["run", "it", "--seed", "1", "--strict"]).status.code(), Some(6));
+    Measured::of(&workdir, "bench it --seeds 1..1 --fail-on caveats", locks).says(6, "has no rate");
+    assert_eq!(
+        workdir.run(&["run", "it", "--seed", "1", "--fail-on=caveats"]).status.code(),
+        Some(6)
+    );
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")
         .says(7, "regression of more than 5% in write p50");
     bench("--sync 9ms --baseline then --seeds 1..1").says(6, "too few runs");
-    bench("--sync 1ms..5ms --baseline then --reads 100%")
+    bench("--sync 1ms..5ms --baseline then --load reads=100%")
         .says(6, "cannot be compared in write p50");
     bench("--load 9/s --baseline then").says(2, "it has no figures of load 9/s");
 }
@@ -185,7 +188,7 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
         Measured::of(
             &workdir,
             &format!(
-                "size --zones a=3 --load 50/s --watchers 0 --absence 1s --seeds 1..1 {options}"
+                "bench --outages --zones a=3 --load 50/s,watchers=0 --restart 1s --seeds 1..1 {options}"
             ),
             "",
         )
@@ -194,11 +197,11 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
     size("--election-timeout 500ms --tolerate 10s")
         .says(0, "Use election timeout 500ms")
         .has("write outage after the leader is killed", 0.4e9..1.5e9);
-    size("--election-timeout 500ms,1s --observe 20s").says(0, "No setting is recommended");
+    size("--election-timeout 500ms,1s --time 20s").says(0, "No setting is recommended");
     size("--sync 300ms..600ms")
         .has("write.max_ns", 1e9..9e9)
         .has("write outage after a follower is killed", 0.0..9e9);
-    size("--bandwidth 150KB --value-size 4KB").says(7, "did not keep up");
+    size("--disk bandwidth=150KB --load size=4KB").says(7, "did not keep up");
     let refused = size("--election-timeout 60s");
     assert!(
         refused.code != 0 && refused.printed.contains("measured nothing"),
@@ -215,8 +218,8 @@ fn the_kubernetes_profile_runs_every_phase() {
     }
     let workdir = Workdir::new("profile");
     let server = format!("detcd={}", detcd.display());
-    let size = ["--keys=1100", "--members=1", "--rounds=1", "--csv=figures.csv"];
-    let command = ["bench", "process", "--profile=kubernetes", "--server", &server];
+    let size = ["--load=keys=1100", "--members=1", "--seeds=1..1", "--csv=figures.csv"];
+    let command = ["bench", "process", "--load=kubernetes", "--server", &server];
     let output = workdir.run(&[&command[..], &size].concat());
     assert!(output.status.success(), "{}", text(&output.stderr));
     let figures = std::fs::read_to_string(workdir.0.join("figures.csv")).unwrap();

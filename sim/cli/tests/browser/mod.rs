@@ -134,7 +134,7 @@ fn every_kind_of_page_is_legible_and_works() {
     let quiet = "a-scenario-with-a-rather-long-name.scenario";
     let server = super::rehearsals::detcd();
     for (name, line) in [
-        ("run", &*format!("explain {quiet} --seed 1")),
+        ("run", &*format!("replay {quiet} --seed 1 --explain")),
         ("failure", "explain restore.scenario --seed 2"),
         ("expected", "explain bootstrap/token-collision-peer-hidden --seed 1"),
         ("certainty", "explain wipe.scenario --seed 1 --certainty=5m"),
@@ -148,10 +148,10 @@ fn every_kind_of_page_is_legible_and_works() {
         ("night", "nightly --budget 1s -j 1"),
         (
             "size",
-            "size --seeds 1..2 --zones a=3 --absence 2s --election-timeout 200ms,500ms --tolerate 10s",
+            "bench --seeds 1..2 --zones a=3 --restart 2s --election-timeout 200ms,500ms --tolerate 10s",
         ),
         ("bench", "bench benchmarks/leader-loss --seeds 1..2 --variant pre-vote=false"),
-        ("ramp", "bench --load 100/s..900/s --time 2s --iops 100 --seeds 1..2"),
+        ("ramp", "bench --load 100/s..900/s --time 2s --disk iops=100 --seeds 1..2"),
         (
             "rehearsal",
             &format!("rehearse --backup snapshot.db --only backup,quota --server {server}"),

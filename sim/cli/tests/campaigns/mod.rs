@@ -63,9 +63,9 @@ fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
         ("enumerate good --ending names", 6),
         ("bench --zones a=1 --load 20/s --time 2s --seeds 1..1 --out base", 0),
         ("bench --zones a=1 --load 20/s --time 2s --seeds 1..1 --baseline base/figures.json", 6),
-        ("size --zones a=1 --load 20/s --watchers 0 --seeds 1..1 --strict", 0),
+        ("bench --outages --zones a=1 --load 20/s,watchers=0 --seeds 1..1 --fail-on caveats", 0),
         ("rehearse --backup good", 8),
-        ("bisect good --git ./unbuilt --failure-rate 95%", 125),
+        ("bisect good ./unbuilt --failure-rate 95%", 125),
         ("serve bad", 7),
     ] {
         let child = spawn(&workdir, &format!("{line} --json --junit it.xml"));
@@ -178,7 +178,7 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
     assert!(read(&workdir, "out/night.md").contains("Night 1: red"));
     assert!(read(&workdir, "out/night.xml").contains("<failure"));
     let unfinished = read(&workdir, "out/unfinished.json");
-    workdir.check(&format!("{line} --strict"), 2, &["already contains files"]);
+    workdir.check(&format!("{line} --fail-on caveats"), 2, &["already contains files"]);
     workdir.check(line, 0, &["resuming after", "Night 1: green"]);
     // As if it had been killed after its sweep, while it replayed earlier failures.
     workdir.write("out/unfinished.json", &unfinished);
@@ -198,7 +198,8 @@ fn neither_json_nor_an_old_junit_report_is_greener_than_the_command() {
     let ended = |line: &str| spawn(&workdir, line).wait_with_output().unwrap();
     workdir.write("idle", "cluster n1\nstart n1\n");
     for command in ["run", "sweep"] {
-        let output = ended(&format!("{command} idle --seeds 1..1 --strict --json --junit it.xml"));
+        let output =
+            ended(&format!("{command} idle --seeds 1..1 --fail-on caveats --json --junit it.xml"));
         let first: Value =
             Deserializer::from_slice(&output.stdout).into_iter().next().unwrap().unwrap();
         assert_eq!(first["verdict"], "undecided", "{command}");

@@ -1,6 +1,7 @@
 //! Tests of how each report format shows findings that match a known etcd defect.
 
-use detsim_campaign::demands::Demands;
+use detsim_campaign::criteria::{CAVEATS, Criteria};
+use detsim_campaign::demands::Gate;
 use detsim_campaign::worlds::Choice;
 use detsim_record::samples::stale_read;
 use detsim_record::{Label, RunRecord, Verdict};
@@ -73,7 +74,8 @@ fn every_summary_counts_accepted_runs_by_defect() {
     assert_has(&printed, &["2 accepted", " with seed 3)", "1 note under \"What was left out\""]);
     assert_has(&night.json(), &[&FACTS[..], &["\"accepted\": 2", "\"seed\": 3"]].concat());
     for (strict, verdict) in [(false, Verdict::Accepted), (true, Verdict::Undecided)] {
-        let gate = Demands::new(strict, false).less(None).unwrap();
+        let fail_on = strict.then(|| CAVEATS.to_owned());
+        let gate = Gate::of(&Criteria::new(&[], fail_on.as_slice(), None).unwrap(), None).unwrap();
         assert_eq!(gate.judge(&mut runs.clone(), &Choice::default()), verdict);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests that a command does not pass when it checked nothing. Also tests `--strict`, `--accept`,
+//! Tests that a command does not pass when it checked nothing. Also tests `--fail-on`, `--accept`,
 //! and scenario files that name their own world.
 
 mod labels;
@@ -35,16 +35,16 @@ fn a_kept_scenario_that_tests_nothing_is_undecided_until_it_is_acknowledged() {
         for command in MANY {
             let workdir = team("untested", scenario);
             let line = "untested in ci/it.scenario";
-            workdir.check(&format!("{command} --allow-untested ./ci/it.scenario"), 0, &[]);
+            workdir.check(&format!("{command} --accept untested=./ci/it.scenario"), 0, &[]);
             workdir.check(
-                &format!("{command} --allow-untested ci/ti.scenario"),
+                &format!("{command} --accept untested=ci/ti.scenario"),
                 2,
                 &["did you mean"],
             );
             workdir.check(command, 6, &[why, line, "server: detcd "]);
             workdir.write("detsim-acknowledged.txt", line);
             workdir.check(command, 0, &[]);
-            workdir.check(&format!("{command} --strict"), 6, &["--strict"]);
+            workdir.check(&format!("{command} --fail-on caveats"), 6, &["--fail-on caveats"]);
         }
     }
 }
@@ -76,22 +76,22 @@ fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
     workdir.check(MANY[0], 0, &[" of 8 runs, first seed "]);
     for command in MANY {
         workdir.check(command, 0, &["never fired"]);
-        workdir.check(&format!("{command} --strict"), 6, &["never fired"]);
+        workdir.check(&format!("{command} --fail-on caveats"), 6, &["never fired"]);
     }
-    let printed = workdir.check("run ci --seeds 1..8 --strict", 6, &[]);
+    let printed = workdir.check("run ci --seeds 1..8 --fail-on caveats", 6, &[]);
     let replay = printed.lines().find_map(|line| line.split_once(" replay ")).unwrap().1;
-    workdir.check(&format!("replay {replay}"), 6, &["--strict"]);
+    workdir.check(&format!("replay {replay}"), 6, &["--fail-on caveats"]);
     workdir.check("merge detsim-out/sweep/1", 0, &[]);
-    workdir.check("merge detsim-out/sweep/1 --strict", 6, &[]);
+    workdir.check("merge detsim-out/sweep/1 --fail-on caveats", 6, &[]);
     workdir.check("merge detsim-out/sweep/2", 6, &[]);
 }
 
 #[test]
 fn failing_on_remarks_still_allows_shipped_scenarios_to_be_skipped() {
     let workdir = team("remarks", &PASSES.replace("check all", "heal\ncheck all"));
-    workdir.check("run ci/good.scenario mixed --seed 1 --fail-on-remarks", 0, &[" skipped"]);
-    let parts = ["`heal` did nothing", "--seed 1 --fail-on-remarks\n"];
-    workdir.check("run ci mixed --seed 1 --fail-on-remarks", 6, &parts);
+    workdir.check("run ci/good.scenario mixed --seed 1 --fail-on remarks", 0, &[" skipped"]);
+    let parts = ["`heal` did nothing", "--seed 1 --fail-on remarks\n"];
+    workdir.check("run ci mixed --seed 1 --fail-on remarks", 6, &parts);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_skipped_run_does_not_count_as_repeated() {
     let command = "run ci --seed 1 --check-determinism";
     let parts = ["ci/it.scenario with seed 1 was skipped", "1 of 2 runs had identical events"];
     workdir.check(command, 6, &parts);
-    workdir.check(&format!("{command} --allow-untested ci/it.scenario"), 0, &parts);
+    workdir.check(&format!("{command} --accept untested=ci/it.scenario"), 0, &parts);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn an_unknown_defect_is_an_error_wherever_it_is_accepted() {
     workdir.check("run ci", 2, &["ci/it.scenario: `option accept=`", "did you mean `unfixed`?"]);
     workdir.check("sweep --accept 13767", 2, &["--accept: ", "did you mean `13766`?"]);
     workdir.write("known", "# ours\naccept 15247, quiet-wacth  # why\n");
-    workdir.check("run ci/good.scenario --accept-file known", 2, &["known:2: ", "`quiet-watch`?"]);
+    workdir.check("run ci/good.scenario --acknowledged known", 2, &["known:2: ", "`quiet-watch`?"]);
 }
 
 #[test]
@@ -127,8 +127,8 @@ fn plans_and_generated_scenarios_say_what_is_accepted() {
     let workdir = team("accepts", &format!("option accept=20418\n{fails}"));
     let etcd = scripts::peers::etcd().display().to_string();
     let world = format!("--server etcd={etcd}");
-    workdir.check(&format!("sweep --show 1 {world}"), 0, &["option accept=unfixed\n"]);
-    let shown = workdir.check(&format!("sweep --show 1 --accept none {world}"), 0, &[]);
+    workdir.check(&format!("sweep --dry-run --seed 1 {world}"), 0, &["option accept=unfixed\n"]);
+    let shown = workdir.check(&format!("sweep --dry-run --seed 1 --accept none {world}"), 0, &[]);
     assert!(!shown.contains("accept="), "{shown}");
 
     workdir.write("detsim-acknowledged.txt", "accept 15247");
@@ -149,7 +149,7 @@ fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
     workdir.write("ci/it.scenario", &format!("# World: sandbox\n# Server: etcd 3.6\n{PASSES}"));
     let remark =
         "asks for etcd 3.6 in the sandbox world, but the command line selected the loop world";
-    workdir.check("run ci --world loop --strict", 6, &[remark]);
+    workdir.check("run ci --world loop --fail-on caveats", 6, &[remark]);
 
     let etcd = scripts::peers::etcd().display().to_string();
     let release = detsim_servers::Server::identify(etcd.as_ref()).unwrap().version;
@@ -207,5 +207,5 @@ fn a_saved_record_names_its_server_and_keeps_its_remark() {
     workdir
         .write("it.json", &detsim::run::run(&setup, &mut detsim::loop_world(script, 1)).to_json());
     workdir.check("check it.json", 0, &["1 passed, ", "server: detcd", "never happened"]);
-    workdir.check("check it.json --strict", 6, &["1 undecided"]);
+    workdir.check("check it.json --fail-on caveats", 6, &["1 undecided"]);
 }

@@ -71,7 +71,7 @@ fn the_readmes_bug_from_a_seed_ends_as_a_failure() {
 fn a_run_that_passes_with_lost_writes_first_says_why() {
     let workdir = Workdir::new("why-passed");
     let why = "so it does not fail the run";
-    let replay = workdir.check(&format!("replay {COLLISION} --seed 1"), 0, &["--fail-on-findings"]);
+    let replay = workdir.check(&format!("replay {COLLISION} --seed 1"), 0, &["--fail-on findings"]);
     let run = workdir.check(&format!("run {COLLISION} --seed 1 --out it"), 0, &[]);
     for (output, why) in [
         (replay, why),

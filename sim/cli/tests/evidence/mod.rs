@@ -39,9 +39,9 @@ fn simulated_members_keep_their_logs_beside_every_page() {
     let workdir = workdir("simulated-logs");
     workdir.run(&["run", "lost.scenario", "--seed", "1", "--out", "out", "--shrink", "0s"]);
     check_logs(&workdir, "out/lost-1");
-    workdir.run(&["explain", "out/lost-1.json", "-o", "recorded.html"]);
+    workdir.run(&["replay", "out/lost-1.json", "-o", "recorded.html"]);
     check_logs(&workdir, "recorded");
-    workdir.run(&["explain", "out/lost-1.plan", "-o", "again.html"]);
+    workdir.run(&["replay", "out/lost-1.plan", "-o", "again.html"]);
     assert_eq!(read(&workdir, "again.members/n1.log"), read(&workdir, "out/lost-1.members/n1.log"));
 }
 
@@ -79,7 +79,7 @@ fn check_real(name: &str, program: &Path) {
     assert!(has_value("disk-1-before-wipe") && !has_value("disk"));
 
     // A page that is written over this one does not take the data directories with it.
-    workdir.run(&["explain", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
+    workdir.run(&["replay", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
     assert!(workdir.0.join("out/lost-1.members-2/n1.log").exists());
     assert!(has_value("disk-1-before-wipe"));
 }

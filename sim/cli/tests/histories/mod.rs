@@ -95,8 +95,8 @@ fn the_output_says_what_a_verdict_depends_on() {
         (check(":f :add, :value [0 2]", ":value [0 2]", &[]), 6, "a counter"),
         (check(swap, ":value 1", &[]), 6, "--initial '0'"),
         (check(swap, ":value 1", &["--initial", "0"]), 0, "2 operations linearizable"),
-        (check(write, ":value 1, :stale? true", &[]), 6, "--ignore-field stale?"),
-        (check(write, ":value 1, :stale? true", &["--ignore-field", "stale?"]), 0, "passed"),
+        (check(write, ":value 1, :stale? true", &[]), 6, "--accept field=stale?"),
+        (check(write, ":value 1, :stale? true", &["--accept", "field=stale?"]), 0, "passed"),
     ] {
         assert!(code == expected && given.contains(words), "{code}: {given}");
     }

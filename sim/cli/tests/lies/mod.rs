@@ -5,9 +5,10 @@ mod falsify;
 mod legal;
 mod score;
 
+use detsim_campaign::Context;
 use detsim_campaign::job::run_in;
-use detsim_campaign::library::{Library, Loaded, registry};
-use detsim_campaign::worlds::{Choice, WorldOptions};
+use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::worlds::Choice;
 use detsim_record::{Body, RunRecord};
 
 use self::score::Score;
@@ -22,11 +23,12 @@ fn kinds_of_replies() -> Vec<String> {
     names.filter(|it| *it != "Foreign").map(str::to_owned).collect()
 }
 
-fn measure(options: &WorldOptions, seeds: u64) {
-    let choice = Choice::new(options).unwrap();
+fn measure(context: &Context, seeds: u64) {
+    let choice = Choice::new(context).unwrap();
     let swarm = choice.swarm().unwrap();
-    let generated = (1..=seeds).map(|seed| (Loaded::generated(swarm.draw(seed).script), seed));
-    let fixed = SCENARIOS.map(|name| (Library::embedded().one(name).unwrap(), 1));
+    let generated = (1..=seeds)
+        .map(|seed| (Loaded::generated(swarm.draw(seed).script, context.registry), seed));
+    let fixed = SCENARIOS.map(|name| (Library::embedded(context.registry).one(name).unwrap(), 1));
     let mut runs: Vec<RunRecord> =
         generated.chain(fixed).map(|(it, seed)| run_in(&choice, &it, seed)).collect();
     // Each lie costs a whole judgement, so the short records get most of them.
@@ -34,7 +36,7 @@ fn measure(options: &WorldOptions, seeds: u64) {
     let mut score = Score::default();
     for run in runs.iter().filter(|it| it.expected.is_empty()) {
         assert!(run.verdict.is_green(), "seed {} fails without any lie: {}", run.seed, run.reason);
-        score.add(run, |it| registry().judge(it).verdict);
+        score.add(run, |it| context.registry.judge(it).verdict);
     }
     for (kind, (caught, all)) in &score.kinds {
         println!("{caught:>5} of {all:>4}  {kind}");
@@ -72,12 +74,12 @@ fn measure(options: &WorldOptions, seeds: u64) {
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
 fn lies_of_detcd_are_caught() {
-    measure(&WorldOptions::default(), 60);
+    measure(&Context::default(), 60);
 }
 
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
 fn lies_of_etcd_are_caught() {
     let server = vec![format!("etcd={}", scripts::peers::of_release("etcd", "3.7").display())];
-    measure(&WorldOptions { server, ..WorldOptions::default() }, 30);
+    measure(&Context { server, ..Context::default() }, 30);
 }

@@ -40,7 +40,7 @@ fn profiles_run_only_when_they_are_named() {
     let workdir = Workdir::new("named-profile");
     assert!(!workdir.check("list", 0, &[]).contains("profiles/"));
     workdir.check(
-        "sweep profiles/torn-writes --show 9",
+        "sweep profiles/torn-writes --dry-run --seed 9",
         0,
         &["Profiles: torn-writes.", "within=sync"],
     );

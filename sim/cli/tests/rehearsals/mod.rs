@@ -76,7 +76,7 @@ fn a_unit_that_stays_new_loses_data_and_the_advised_change_is_tested() {
 fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
     let workdir = Workdir::new("rehearse-gate");
     let line = format!("rehearse @/deployments/kubeadm/manifests/etcd.yaml --server {}", detcd());
-    let done = Done::of(&workdir, &format!("{line} --allow disk-loss"));
+    let done = Done::of(&workdir, &format!("{line} --accept step=disk-loss"));
     done.assert(0, &["allowed   disk-loss", "Nothing needs to change."]);
     write(
         &workdir,
@@ -86,7 +86,7 @@ fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
     let line = format!("rehearse e.service --only settings --server {}", detcd());
     Done::of(&workdir, &line)
         .assert(0, &["warning   settings", "e.service:2: ETCD_NAEM is ignored"]);
-    Done::of(&workdir, &format!("{line} --strict")).assert(6, &[]);
+    Done::of(&workdir, &format!("{line} --fail-on caveats")).assert(6, &[]);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn the_loop_world_says_which_flags_it_does_not_act_on() {
             "x.scenario",
             format!("cluster n1 {flags}\nstart all\nput k v\ncheck all\n"),
         );
-        Done::of(&workdir, "run x.scenario --seed 1 --strict --shrink 0s")
+        Done::of(&workdir, "run x.scenario --seed 1 --fail-on caveats --shrink 0s")
     };
     run("trusted-ca-file=ca.crt")
         .assert(6, &["`trusted-ca-file` had no effect: it needs a real server"]);

@@ -20,7 +20,8 @@ fn for_each_file(group: &str, count: usize, check: impl Fn(&Workdir, &str, &str)
 /// The only decision is the right one. If it is a patch, `patch` applies it, and the result passes.
 fn is_mended(workdir: &Workdir, name: &str, text: &str) {
     let header = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap();
-    let line = format!("rehearse {name} --server etcd=3.6 --strict {}", header("# Options: "));
+    let line =
+        format!("rehearse {name} --server etcd=3.6 --fail-on caveats {}", header("# Options: "));
     let Done { code, printed, .. } = Done::of(workdir, &line);
     assert!(
         code != Some(0) && printed.contains(header("# Change: ")) && !printed.contains("\n2. "),
@@ -68,7 +69,7 @@ fn invented_mistakes_are_named() {
 #[ignore = "needs etcd: .ci/full rehearsals"]
 fn sound_files_pass_strictly() {
     for_each_file("sound", 5, |workdir, name, _| {
-        Done::of(workdir, &format!("rehearse {name} --server etcd=3.6 --strict"))
+        Done::of(workdir, &format!("rehearse {name} --server etcd=3.6 --fail-on caveats"))
             .assert(0, &["Nothing needs to change."]);
     });
 }

@@ -51,7 +51,9 @@ fn read(workdir: &Workdir, arguments: &[&str]) -> String {
 fn failing() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
     let mut found = Vec::new();
-    for path in detsim_campaign::library::Library::in_folder(&root).files() {
+    for path in
+        detsim_campaign::library::Library::in_folder(&root, detsim::run::Registry::BUILT_IN).files()
+    {
         let script = std::fs::read_to_string(&path).unwrap();
         if script.contains("\nexpect finding") {
             let excuses =
@@ -116,6 +118,6 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
         assert!(given.find("replicas/").is_none_or(|other| first < other), "{given}");
     }
     assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
-    let diff = read(&workdir, &["diff", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
+    let diff = read(&workdir, &["replay", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
     assert!(diff.contains("the world: kill"), "{diff}");
 }

@@ -14,7 +14,7 @@ fn git_gets_a_skip_for_whatever_proves_nothing() {
         ("wrong", etcd, "--find-fix", 0),
         ("wrong", etcd, "--finding watch/undelivered", 125),
         ("right", etcd, "", 0),
-        ("right", etcd, "--max-seeds 1", 125),
+        ("right", etcd, "--seeds 1..1", 125),
         ("right", "./unbuilt", "", 125),
         ("skipped", etcd, "", 125),
         ("right", etcd, "--finding watch/undeliverd", 128),
@@ -22,12 +22,11 @@ fn git_gets_a_skip_for_whatever_proves_nothing() {
         ("right", etcd, "--nonsense", 128),
         ("missing", etcd, "", 128),
     ] {
-        let line =
-            format!("bisect {scenario}.scenario --git {binary} --failure-rate 95% {options}");
+        let line = format!("bisect {scenario}.scenario {binary} --failure-rate 95% {options}");
         let output = workdir.run(&Vec::from_iter(line.split_whitespace()));
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     }
-    let same = format!("{etcd} {etcd} --max-seeds 1");
+    let same = format!("{etcd} {etcd} --seeds 1..1");
     assert_prints(&workdir, &format!("bisect wrong.scenario {same}"), "the other must pass");
     assert_prints(&workdir, &format!("bisect right.scenario {same}"), "neither ");
 }

@@ -71,7 +71,11 @@ fn a_member_crashes_within_a_function_and_only_there() {
                   lease-grant 7 ttl=9s timeout=1s; expect unknown\nstall n1 never\nstart n1\n\
                   get a; expect value=1\ncheck all\n";
     write(&workdir, "it", &format!("{START}{script}"));
-    workdir.check(&format!("run it --seed 1 --strict --check-determinism {world}"), 0, &[]);
+    workdir.check(
+        &format!("run it --seed 1 --fail-on caveats --check-determinism {world}"),
+        0,
+        &[],
+    );
 }
 
 #[test]

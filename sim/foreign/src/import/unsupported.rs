@@ -28,7 +28,7 @@ impl<'a> Unsupported<'a> {
             |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
         if !self.assumptions.ignored_fields.iter().any(predicate) {
             let remedy =
-                format!("if it changes no operation's meaning, pass --ignore-field {name}");
+                format!("if it changes no operation's meaning, pass --accept field={name}");
             self.note(format!("the field `{name}`; {remedy}"), location);
         }
     }

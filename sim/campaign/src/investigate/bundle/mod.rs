@@ -12,6 +12,7 @@ use std::sync::Arc;
 use detsim::Json;
 use detsim::capability::Capability;
 use detsim::language::ast::{Origin, Statement};
+use detsim::run::Registry;
 use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
@@ -20,8 +21,8 @@ use crate::folder::{self, Folder};
 use crate::job::run_in;
 use crate::library::{Loaded, load};
 use crate::paths::shown;
-use crate::worlds::{Choice, WorldOptions};
-use crate::{Named, Usage, header, interrupt};
+use crate::worlds::Choice;
+use crate::{Context, Named, Usage, header, interrupt};
 
 /// Writes the bundle of a run. It replays the plan, to learn which files that reads.
 ///
@@ -32,6 +33,7 @@ pub fn save(
     file: &Path,
     run: &RunRecord,
     choice: &Choice,
+    registry: Registry,
     carries_files: bool,
 ) -> Result<(), Usage> {
     let mut choice = choice.of(&run.scenario).clone();
@@ -41,7 +43,7 @@ pub fn save(
         choice = choice.hashing_memory();
     }
     choice.inputs = Arc::new(choice.inputs.unused());
-    let mut plan = load(&run.scenario, PLAN, &run.plan)?;
+    let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
     let record = run_in(&choice, &plan, run.seed);
     if interrupt::is_requested() {
         return Err(Usage("the command was interrupted".to_owned()));
@@ -93,11 +95,12 @@ impl Bundle {
     /// # Errors
     ///
     /// If it is damaged or too new.
-    pub fn read(file: &Path) -> Result<Bundle, Usage> {
+    pub fn read(file: &Path, registry: Registry) -> Result<Bundle, Usage> {
         let archive = Archive::read(file).map_err(|why| failed(file, why))?;
         let record = RunRecord::from_json(&archive.record)
             .map_err(|why| failed(file, format!("this detsim cannot read its record: {why}")))?;
-        let plan = load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan)?;
+        let plan =
+            load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
         // The user must be shown the very statements that will run.
         if plan.template().is_some() {
             return Err(failed(file, "the bundle is damaged: its plan has choices"));
@@ -112,11 +115,11 @@ impl Bundle {
         // The plan decides, since that is what runs.
         let Bundle { plan, servers, archive: Archive { manifest, .. }, .. } = self;
         let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
-        let server = |it: &ServerBinary| {
-            let path = it.path.iter().filter(|_| !manifest.carries_files);
+        let server = |binary: &ServerBinary| {
+            let path = binary.path.iter().filter(|_| !manifest.carries_files);
             let path: String =
-                path.map(|it| format!(" ({} if that exists)", it.display())).collect();
-            format!("{} and its tools, {source}{path}", it.release())
+                path.map(|path| format!(" ({} if that exists)", path.display())).collect();
+            format!("{} and its tools, {source}{path}", binary.release())
         };
         let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
         let count = manifest.inputs.iter().filter(|it| it.input.sha256.is_some()).count();
@@ -133,18 +136,18 @@ impl Bundle {
     /// # Errors
     ///
     /// If a file cannot be written, or its servers cannot be found.
-    pub fn unpack(&self, folder: &Folder, options: &WorldOptions) -> Result<Named, Usage> {
+    pub fn unpack(&self, folder: &Folder, context: &Context) -> Result<Named, Usage> {
         let archive = &self.archive;
         let unwritable = |error| failed(folder.path(), error);
         folder.put(RECORD, &archive.record).map_err(unwritable)?;
         folder.put(PLAN, &archive.plan).map_err(unwritable)?;
         let mut loaded = self.plan.clone();
         let choice = if archive.manifest.carries_files {
-            with_carried_files(archive, &self.servers, folder, &mut loaded, options)?
+            with_carried_files(archive, &self.servers, folder, &mut loaded, context)?
         } else {
-            with_local_files(&archive.manifest, &loaded, options)?
+            with_local_files(&archive.manifest, &loaded, context)?
         };
-        if options.world.is_none() {
+        if context.world.is_none() {
             choice.require_deterministic("a bundle")?;
         }
         Ok(Named { loaded, seed: Some(self.record.seed), choice })
@@ -173,7 +176,7 @@ fn with_carried_files(
     servers: &[ServerBinary],
     folder: &Folder,
     plan: &mut Loaded,
-    options: &WorldOptions,
+    context: &Context,
 ) -> Result<Choice, Usage> {
     let put = |name: &Path, sum: &String| {
         let path = folder.path().join(name);
@@ -184,16 +187,16 @@ fn with_carried_files(
     if servers.len() != manifest.servers.len() {
         return Err(Usage("the bundle is damaged: it lacks a server of its plan".to_owned()));
     }
-    let mut options = options.clone();
+    let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
-    if options.server.is_empty() && options.world.iter().all(|it| it == detsim_sandbox::NAME) {
+    if context.server.is_empty() && context.world.iter().all(|it| it == detsim_sandbox::NAME) {
         // A header admits only the names `etcd` and `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
             let path = put(&home(index).join(name), &manifest.servers[index])?;
-            options.server.push(format!("{name}={}", path.display()));
+            context.server.push(format!("{name}={}", path.display()));
         }
     }
-    let mut choice = Choice::of_plan(plan, &options)?;
+    let mut choice = Choice::of_plan(plan, &context)?;
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
         put(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
     }
@@ -213,9 +216,9 @@ fn with_carried_files(
 fn with_local_files(
     manifest: &Manifest,
     plan: &Loaded,
-    options: &WorldOptions,
+    context: &Context,
 ) -> Result<Choice, Usage> {
-    let mut choice = Choice::of_plan(plan, options)?;
+    let mut choice = Choice::of_plan(plan, context)?;
     let inputs = manifest
         .inputs
         .iter()

@@ -59,7 +59,7 @@ fn an_unknown_field_matters_if_it_is_set_unless_the_user_vouches_for_it() {
     assert_eq!(
         not_understood(&with(":ttl 5")),
         "line 1 and 1 more: the field `ttl`; if it changes no operation's meaning, pass \
-         --ignore-field ttl"
+         --accept field=ttl"
     );
     assert!(passes(&imported(&with(":ttl nil"))));
     let vouched = Assumptions { ignored_fields: vec![":ttl".to_owned()], initial: None };

@@ -1,0 +1,218 @@
+//! What counts as a failure. The user moves that line with two lists of words, `--accept` and
+//! `--fail-on`, which the file of acknowledgements can extend.
+//!
+//! Some words change how one run is judged. Those are written into its script, so that a saved plan
+//! replays with the same verdict. The others concern a whole job, and become its `Demands`.
+
+pub mod acknowledged;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use detsim::defects::DEFECTS;
+use detsim::language::ast::{Expect, Line, Statement};
+use detsim::language::value::{Settings, Value};
+use detsim::language::{Script, did_you_mean};
+use detsim::run::{Options, WARNABLE};
+use detsim_record::{Policy, Unknown};
+
+use self::acknowledged::Acknowledgements;
+use crate::Usage;
+
+/// In `--accept`, it takes back what generated scenarios accept by default.
+const NONE: &str = "none";
+
+/// Accepted as `untested=SCENARIO`: a scenario that is always skipped, or that checks nothing.
+pub const UNTESTED: &str = "untested";
+/// Accepted as `step=NAME`: a step of a rehearsal that does not pass.
+pub const STEP: &str = "step";
+/// Accepted as `field=NAME`: an unknown field in the operations of another tool's history.
+pub const FIELD: &str = "field";
+
+/// Fails a run that was skipped, hit an accepted defect, or has a remark or a warning.
+pub const CAVEATS: &str = "caveats";
+/// Fails a run that has a remark.
+pub const REMARKS: &str = "remarks";
+/// Fails a run that has a warning about an application, and a step of a rehearsal that has one.
+pub const WARNINGS: &str = "warnings";
+/// Fails a run that has a finding, even if its scenario expects or allows that.
+pub const FINDINGS: &str = "findings";
+
+/// What the user accepts, and what else must fail. The default changes no verdict.
+#[derive(Clone, Debug, Default)]
+pub struct Criteria {
+    /// Known defects, and causes of unknown answers.
+    pub(crate) accepted: BTreeSet<String>,
+    /// The accepted words of the form `KIND=NAME`, and whether each is from the file.
+    named: Vec<(String, bool)>,
+    failing: BTreeSet<String>,
+    /// The file, which also names the failures that nights have met before.
+    pub known: Acknowledgements,
+}
+
+impl Criteria {
+    /// Combines the words of `--accept` and `--fail-on` with those in a file of acknowledgements.
+    /// Without a `file`, that is `detsim-acknowledged.txt` if it exists.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a word is unknown.
+    pub fn new(
+        accept: &[String],
+        fail_on: &[String],
+        file: Option<&Path>,
+    ) -> Result<Criteria, Usage> {
+        let known = Acknowledgements::read(file)?;
+        let words = |keyword: &str, given: &[String]| {
+            let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
+            Vec::from_iter(given.chain(known.words(keyword)))
+        };
+        let mut criteria = Criteria::default();
+        for (index, (location, word)) in words(acknowledged::ACCEPT, accept).into_iter().enumerate()
+        {
+            match word.split_once('=') {
+                Some((UNTESTED | STEP | FIELD, _)) => {
+                    criteria.named.push((word, index >= accept.len()));
+                    continue;
+                }
+                Some(_) => {
+                    let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
+                    return Err(Usage(format!("{location}: expected {forms}, found `{word}`")));
+                }
+                None if word == NONE => {}
+                None => require_known(&location, &word)?,
+            }
+            criteria.accepted.insert(word);
+        }
+        for (location, word) in words(acknowledged::FAIL_ON, fail_on) {
+            let legal = [&[CAVEATS, REMARKS, WARNINGS, FINDINGS], WARNABLE].concat();
+            if !legal.contains(&word.as_str()) {
+                let legal = legal.join(", ");
+                return Err(Usage(format!("{location}: expected one of {legal}; found `{word}`")));
+            }
+            criteria.failing.insert(word);
+        }
+        Ok(Criteria { known, ..criteria })
+    }
+
+    /// Whether `--fail-on` has this word, such as [`REMARKS`].
+    pub fn fails_on(&self, word: &str) -> bool {
+        self.failing.contains(word)
+    }
+
+    /// The accepted names of one kind, such as [`STEP`].
+    pub fn accepted<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
+        self.named.iter().filter_map(move |(word, _)| name_in(word, kind))
+    }
+
+    /// Those of them that are not from the file. The file serves all jobs, so it may name what one
+    /// job does not have.
+    pub fn given<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
+        let given = self.named.iter().filter(|(_, is_from_file)| !is_from_file);
+        given.filter_map(move |(word, _)| name_in(word, kind))
+    }
+
+    /// These criteria for a world without real servers, in which no known defect can occur.
+    pub(crate) fn without_defects(mut self) -> Criteria {
+        self.accepted.retain(|word| Unknown::ALL.iter().any(|cause| cause.name() == word));
+        self
+    }
+
+    fn defects(&self) -> impl Iterator<Item = &str> {
+        self.accepted.iter().map(String::as_str).filter(|word| *word != NONE)
+    }
+
+    fn fails_on_warning(&self, rule: &str) -> bool {
+        self.fails_on(WARNINGS) || self.fails_on(rule)
+    }
+
+    /// The accepted defects and causes, separated by commas.
+    pub fn accepted_defects(&self) -> Option<String> {
+        joined(self.accepted.iter().map(String::as_str))
+    }
+
+    /// The command-line options with which a replay is judged alike.
+    pub fn arguments(&self) -> Vec<String> {
+        let of_one_run = self.failing.iter().filter(|word| ![CAVEATS, REMARKS].contains(&&***word));
+        let options = [
+            ("--accept", self.accepted_defects()),
+            ("--fail-on", joined(of_one_run.map(String::as_str))),
+        ];
+        let given = options.into_iter().filter_map(|(flag, words)| Some([flag.to_owned(), words?]));
+        given.flatten().collect()
+    }
+
+    /// The `option accept=` of generated scenarios.
+    pub(crate) fn of_generated(&self) -> Option<String> {
+        joined(self.defects().chain((!self.accepted.contains(NONE)).then_some(Options::UNFIXED)))
+    }
+
+    /// A script whose runs are judged by these criteria.
+    pub fn apply<'a>(&self, script: &'a Script) -> Cow<'a, Script> {
+        let options = Options::of(script, 0);
+        let mut script = Cow::Borrowed(script);
+        if self.defects().any(|name| options.accepted().all(|own| own != name)) {
+            let all = joined(self.defects().chain(options.accepted())).unwrap_or_default();
+            set_option(script.to_mut(), "accept", Value::Text(all));
+        }
+        let mut warned = options.warned();
+        if warned.extract_if(.., |rule| rule != NONE && self.fails_on_warning(rule)).count() > 0 {
+            warned.extend(warned.is_empty().then(|| NONE.to_owned()));
+            set_option(script.to_mut(), "warn", Value::Words(warned));
+        }
+        if self.fails_on(FINDINGS) {
+            script.to_mut().lines.retain(|line| {
+                !matches!(
+                    line.statement,
+                    Some(Statement::Expect(Expect::Finding(_)) | Statement::Allow(_))
+                )
+            });
+        }
+        script
+    }
+
+    /// Does to the policy of a recorded run what [`Criteria::apply`] does to a script.
+    pub fn amend(&self, policy: &mut Policy) {
+        policy.accepted.extend(self.defects().map(str::to_owned));
+        policy.warned.retain(|rule| !self.fails_on_warning(rule));
+        if self.fails_on(FINDINGS) {
+            policy.expected.clear();
+            policy.allowed.clear();
+        }
+    }
+}
+
+fn name_in<'a>(word: &'a str, kind: &str) -> Option<&'a str> {
+    word.strip_prefix(kind)?.strip_prefix('=')
+}
+
+/// Adds the option after all others, because the last setting wins.
+fn set_option(script: &mut Script, name: &str, value: Value) {
+    let option = Statement::Option(Settings(vec![(name.to_owned(), value)]));
+    let is_option = |line: &Line| matches!(line.statement, Some(Statement::Option(_)));
+    match script.lines.iter().rposition(is_option) {
+        Some(last) => {
+            script.lines.insert(last + 1, Line { statement: Some(option), ..Line::default() });
+        }
+        None => *script = script.before_cluster(option),
+    }
+}
+
+fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names = BTreeSet::from_iter(names);
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(","))
+}
+
+/// Fails unless this names a cause of unknown answers, or a defect of some release, so that one
+/// list serves all releases.
+pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
+    let causes = || Unknown::ALL.iter().map(|cause| cause.name());
+    let defects = || DEFECTS.iter().map(|defect| defect.name);
+    let known = || defects().chain([Options::UNFIXED]).chain(causes());
+    if known().any(|known| known == name) {
+        return Ok(());
+    }
+    let meant = did_you_mean(name, known());
+    Err(Usage(format!("{location}: no known defect is named `{name}`{meant}")))
+}

@@ -1,0 +1,175 @@
+//! The options of every job: what counts as a failure, how many runs are done at a time, and where
+//! the results go.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use detsim_campaign::criteria::Criteria;
+use detsim_campaign::{Conclusion, Context, Usage};
+use detsim_record::Verdict;
+
+use super::{Configure, time_or_zero};
+use crate::console::Console;
+use crate::output;
+
+/// Runs in real time mostly wait, so a core can serve this many. More would only use up memory.
+const THREADS_PER_CORE_MAX: usize = 32;
+
+/// All three groups.
+#[derive(Args, Debug)]
+pub struct JobArgs {
+    #[command(flatten)]
+    workers: WorkerArgs,
+    #[command(flatten)]
+    report: ReportArgs,
+    #[command(flatten)]
+    criteria: CriteriaArgs,
+}
+
+impl JobArgs {
+    pub fn format(&self) -> &FormatArgs {
+        &self.report.format
+    }
+}
+
+impl Configure for JobArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        self.workers.configure(context)?;
+        self.report.configure(context)?;
+        self.criteria.configure(context)
+    }
+}
+
+/// What counts as a failure.
+#[derive(Args, Debug)]
+pub struct CriteriaArgs {
+    /// Do not fail for these known problems.
+    ///
+    /// A number such as `15247` is a known defect of etcd, by its issue. `unfixed` means all
+    /// defects that no patch release of the server's minor version fixes. Generated scenarios
+    /// accept `unfixed` unless you pass `none`.
+    ///
+    /// `untested=SCENARIO` lets a scenario be skipped or check nothing. `step=NAME` lets a step of
+    /// a rehearsal fail. `field=NAME` ignores an unknown field in a history. A cause of unknown
+    /// answers, such as `undecoded-calls`, no longer makes a run undecided.
+    #[arg(long, value_name = "WORDS", value_delimiter = ',')]
+    accept: Vec<String>,
+    /// Also fail for remarks, warnings and more.
+    ///
+    /// `remarks` makes a run undecided (exit code 6) if its report has a remark. `caveats` also
+    /// does so if it was skipped, hit an accepted defect or has a warning.
+    ///
+    /// `warnings` fails a run that has a warning about an application, or a step of a rehearsal
+    /// that has one. You can also name a single warning, such as `watch-gap`.
+    ///
+    /// `findings` ignores the lines `expect finding` and `allow finding`, so that a violation
+    /// which a scenario causes on purpose fails the run.
+    #[arg(long, value_name = "WORDS", value_delimiter = ',')]
+    fail_on: Vec<String>,
+    /// The file of problems that you know of.
+    ///
+    /// A line such as `accept 15247` or `fail-on remarks` acts like the option with that name.
+    /// Any other line names a failure that must not fail `nightly`. Keep the file under version
+    /// control. Default: `detsim-acknowledged.txt`, if it exists.
+    #[arg(long, value_name = "FILE")]
+    acknowledged: Option<PathBuf>,
+}
+
+impl Configure for CriteriaArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        context.criteria =
+            Criteria::new(&self.accept, &self.fail_on, self.acknowledged.as_deref())?;
+        Ok(())
+    }
+}
+
+/// How many runs are done at a time.
+#[derive(Args, Debug)]
+pub struct WorkerArgs {
+    /// Number of parallel runs.
+    ///
+    /// Default: one per core, or 1 for measurements in real time.
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<usize>,
+}
+
+impl Configure for WorkerArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        let most = context.workers().threads * THREADS_PER_CORE_MAX;
+        if self.jobs > Some(most) {
+            eprintln!("--jobs: this machine does at most {most} runs at a time");
+        }
+        context.threads = self.jobs.map(|jobs| jobs.min(most));
+        Ok(())
+    }
+}
+
+/// Where the results go.
+#[derive(Args, Debug)]
+pub struct ReportArgs {
+    /// Write the report to this empty directory.
+    ///
+    /// Default: a new directory below `detsim-out` (`reports/out` inside detsim's repository).
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    pub format: FormatArgs,
+}
+
+impl Configure for ReportArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        context.out.clone_from(&self.out);
+        self.format.configure(context)
+    }
+}
+
+/// The results for programs.
+#[derive(Args, Debug)]
+pub struct FormatArgs {
+    /// Print the results as JSON instead of text.
+    #[arg(long)]
+    pub json: bool,
+    /// Write the verdicts to this file as JUnit XML.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+}
+
+impl Configure for FormatArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        context.monitor = if self.json { &Console::JsonLines } else { &Console::Text };
+        Ok(())
+    }
+}
+
+impl FormatArgs {
+    /// Prints a line that is for people. With `--json`, it goes to standard error.
+    pub fn say(&self, line: &str) {
+        if self.json { eprintln!("{line}") } else { println!("{line}") }
+    }
+
+    /// Writes the JUnit report, if one is asked for.
+    pub fn write_junit(&self, xml: impl FnOnce() -> String) -> Result<(), Usage> {
+        self.junit.as_ref().map_or(Ok(()), |file| output::write(file, xml()))
+    }
+
+    /// Writes the JUnit report, and returns the exit code. A job that lacks a report has failed.
+    pub fn finish(&self, conclusion: &Conclusion, xml: impl FnOnce() -> String) -> u8 {
+        let unwritten = self.write_junit(xml).err().map(|Usage(why)| why);
+        let Some(why) = conclusion.write_error.clone().or(unwritten) else {
+            return conclusion.exit_code;
+        };
+        eprintln!("reports could not be saved: {why}");
+        if conclusion.exit_code == 0 { Verdict::Harness.exit_code() } else { conclusion.exit_code }
+    }
+}
+
+/// The shrinking that follows many runs.
+#[derive(Args, Debug)]
+pub struct ShrinkArgs {
+    /// For how long each kind of failure is shrunk.
+    ///
+    /// Its shortest run is reduced as by `detsim shrink`. `0s` turns that off.
+    #[arg(long, value_name = "TIME", value_parser = time_or_zero, default_value = "20s")]
+    pub shrink: Duration,
+}

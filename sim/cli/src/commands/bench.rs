@@ -1,0 +1,331 @@
+//! `detsim bench`: prints the latency, throughput and outages that clients see. Its subcommands
+//! measure real servers and the simulator itself.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand, value_parser};
+use detsim::fault::{DiskModel, SyncTime};
+use detsim::language::value::{Value, ValueType};
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::{Context, Usage, interrupt};
+use detsim_jobs::bench::{
+    self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, ServerOptions, Setup,
+};
+use detsim_jobs::disks::{read_syncs, usual_disks};
+
+use crate::args::{
+    DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured, share, time,
+    time_or_zero,
+};
+use crate::output::{self, INTERRUPTED, junit};
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Bench {
+    #[command(subcommand)]
+    other: Option<Other>,
+    /// Names, groups or files of scenarios.
+    ///
+    /// Default: the group `benchmarks`, unless options describe a load or a cluster.
+    scenarios: Vec<String>,
+    /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or one for a ramp, or
+    /// 1..10 with a comparison or `--json`; rounded up to try the leader in each zone. With
+    /// `--outages`: 1..50, or 1..6 with `--server`.
+    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    seeds: Option<Seeds>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    job: JobArgs,
+    /// Write the figures of every run to this CSV file.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
+    #[command(flatten)]
+    load: LoadArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    faults: OutageArgs,
+    #[command(flatten)]
+    against: ComparisonArgs,
+    #[command(flatten)]
+    running: EndpointArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "The load")]
+struct LoadArgs {
+    /// The requests: `1000/s,reads=10%,size=4KB`.
+    ///
+    /// It begins with a rate (`500/s`), a ramp that finds the saturation point
+    /// (`1000/s..20000/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`, `-l`, `-xl`), or
+    /// a class of etcd's hardware guide (`small`, `medium`, `large`). Default: 200/s.
+    ///
+    /// The settings of `workload kv` can follow. `reads=50%` is the share of gets, which
+    /// `serializable` makes serializable. `size=256` and `key-size=16` are the bytes of a value and
+    /// a key, and `keys=1000` is the number of keys. `check-perf-*` has other defaults.
+    /// `via=leader`, `via=follower` or `via=n2` sends all requests to one member. In place of a
+    /// rate, `clients=100` runs a closed loop, as etcd's `benchmark` does.
+    ///
+    /// `connections=1` is the number of connections to each member. `watchers=N` adds clients that
+    /// watch keys, and one that writes those 20 times a second. `--outages` has 10 by default.
+    #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
+    load: Vec<String>,
+    /// For how long the load is measured. Default: 10s. With `--outages`, this is for how long a
+    /// setting is observed without faults. Default: three times `--tolerate`, but at most 10m with
+    /// `--server`.
+    #[arg(long, value_parser = time)]
+    time: Option<Duration>,
+    /// For how long the load runs before it is measured. Default: 2s.
+    #[arg(long, value_name = "TIME", value_parser = time_or_zero)]
+    warm_up: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "The cluster")]
+struct ClusterArgs {
+    /// Number of members in each zone: `a=2,b=2,c=1`. Members are numbered in this order. Default:
+    /// `a=1,b=1,c=1`.
+    #[arg(long, value_name = "ZONE=N", value_delimiter = ',', value_parser = zone)]
+    zones: Vec<(String, usize)>,
+    /// Round-trip times: `2ms` or `a-b=2ms,a-c=12ms`.
+    ///
+    /// A time without zones is for all pairs that have none of their own. `local=1ms` is the time
+    /// within a zone, and between clients and members. By default, all hosts are in one data
+    /// centre, with 0.4 to 2 ms.
+    #[arg(long, value_name = "TIMES", value_delimiter = ',', value_parser = distance)]
+    rtt: Vec<(Distance, Duration)>,
+    /// The zone of the clients, which needs no members if `--rtt` names it. By default, clients are
+    /// next to every member.
+    #[arg(long, value_name = "ZONE", requires = "rtt")]
+    client_zone: Option<String>,
+    /// The zone of the leader. If zones are unequal, seeds by default try each in turn.
+    #[arg(long, value_name = "ZONE", conflicts_with = "endpoints")]
+    leader: Option<String>,
+    #[command(flatten)]
+    disks: DiskArgs,
+    /// Add tail latency. The latency of each message or disk sync doubles with this probability,
+    /// and may double again in the same way, up to one second.
+    #[arg(long, value_name = "PERCENT", value_parser = share)]
+    tail: Option<u32>,
+    /// Number of cores of each host. Needs `--server`.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
+    cores: Option<u32>,
+    /// Begin with a database of this size, up to `2GB`, or with the content of this snapshot file.
+    #[arg(long, value_name = "SIZE|FILE")]
+    preload: Option<String>,
+    /// Give each member this flag of etcd: `snapshot-count=5000`. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
+    flag: Vec<String>,
+}
+
+fn zone(text: &str) -> Result<(String, usize), String> {
+    let read = text.split_once('=').and_then(|(name, count)| Some((name, count.parse().ok()?)));
+    let read = read.filter(|(name, count)| !name.is_empty() && (1..=7).contains(count));
+    let (name, count) = read.ok_or_else(|| format!("expected `a=2`, found `{text}`"))?;
+    Ok((name.to_owned(), count))
+}
+
+fn distance(text: &str) -> Result<(Distance, Duration), Usage> {
+    Ok(match text.split_once('=') {
+        None => (Distance::Others, time(text)?),
+        Some(("local", takes)) => (Distance::Local, time(takes)?),
+        Some((zones, takes)) => (Distance::Pair(zones.to_owned()), time(takes)?),
+    })
+}
+
+impl ClusterArgs {
+    fn options(self) -> ClusterOptions {
+        let ClusterArgs { zones, rtt, client_zone, tail, cores, flag: flags, .. } = self;
+        let preload = self.preload.map(|text| match ValueType::Size.read(&text) {
+            Some(Value::Size(bytes)) => Preload::Bytes(bytes),
+            _ => Preload::Snapshot(text.into()),
+        });
+        let disk = self.disks.disk();
+        ClusterOptions { zones, rtt, client_zone, disk, tail, cores, preload, flags }
+    }
+}
+
+/// Each of these options asks for the measurement of outages.
+#[derive(Args, Debug, Default, PartialEq)]
+#[command(next_help_heading = "Outages and election timeouts")]
+#[group(conflicts_with_all = ["scenarios", "warm_up", "leader", "variant", "compare", "baseline", "endpoints"])]
+struct OutageArgs {
+    /// Measure the outages after faults.
+    ///
+    /// The faults are the loss of a leader, a follower, a host and each zone. The other options for
+    /// outages imply this one.
+    #[arg(long)]
+    outages: bool,
+    /// Election timeouts to compare. Default: 1s.
+    #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = time)]
+    election_timeout: Vec<Duration>,
+    /// Heartbeat intervals to compare. Default: a tenth of the election timeout.
+    #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = time)]
+    heartbeat_interval: Vec<Duration>,
+    /// Recommend only a setting that is shown to have less than one spurious election in this time.
+    /// Default: 1h, if there are several settings.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    tolerate: Option<Duration>,
+    /// Restart a follower this long after it was killed, to see it catch up. Default: 30s.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    restart: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "A against B (to compare servers, repeat --server)")]
+struct ComparisonArgs {
+    /// Also measure with these flags (`election-timeout=500`) or with this statement
+    /// (`disk all iops=500 usual`), and compare. Can be repeated.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    variant: Vec<String>,
+    /// Compare all scenarios with the first.
+    #[arg(long)]
+    compare: bool,
+    /// Compare with what an earlier `--json` printed. Exit with code 7 if a figure is shown to be
+    /// worse.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// By how much a median may be worse than the baseline's.
+    #[arg(long, value_name = "PERCENT", default_value = "5%", requires = "baseline")]
+    #[arg(value_parser = share)]
+    tolerance: u32,
+}
+
+#[derive(Subcommand, Debug)]
+enum Other {
+    /// Compare real servers under full load.
+    ///
+    /// It measures their calls per second, CPU time and memory.
+    Process(Servers),
+    /// Print the statement that describes a real disk, for a scenario.
+    Disk {
+        /// fio's JSON for writes with `fdatasync=1`, or a page of etcd's `/metrics`.
+        file: PathBuf,
+    },
+    /// Measure the simulator itself: simulated seconds and operations per CPU second.
+    #[command(hide = true)]
+    Simulator {
+        /// Default: all.
+        #[arg(value_parser = PossibleValuesParser::new(detsim::bench::MEASURES))]
+        measures: Vec<String>,
+        /// Run at 1% of the full size.
+        #[arg(long)]
+        quick: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Servers {
+    /// A server to measure: `etcd=PATH`.
+    ///
+    /// Repeat the option to compare others with the first.
+    #[arg(long, value_name = "NAME=PATH", required = true)]
+    server: Vec<String>,
+    /// The loads: `small` or `kubernetes`, and settings.
+    ///
+    /// `small` reads, writes and watches values of 256 bytes, and is the default. `kubernetes`
+    /// writes, watches and lists objects of 2 to 8 KB as an API server does, and then saves,
+    /// compacts and defragments them.
+    ///
+    /// `keys=10000` is the number of keys. The other settings are for `small`. Each `clients=N` is
+    /// a number of concurrent clients to measure: by default 1 and 64. `connections=8` is how many
+    /// connections they share. `rate=1000/s` is for the load that writes at a fixed rate.
+    #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
+    load: Vec<String>,
+    /// Use mutual TLS on all connections.
+    #[arg(long)]
+    tls: bool,
+    /// Cluster sizes.
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,3")]
+    #[arg(value_parser = value_parser!(u8).range(1..=7))]
+    members: Vec<u8>,
+    /// Duration of each load.
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
+    time: Duration,
+    /// The rounds, each of which gives one sample.
+    ///
+    /// Default: 1..3, or 1..8 with several servers, which is enough to show a difference.
+    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    seeds: Option<Seeds>,
+    #[command(flatten)]
+    report: ReportArgs,
+    /// Write the figures of every round to this CSV file.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
+}
+
+pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
+    match command.other {
+        None => return cluster(context, command),
+        Some(Other::Process(Servers { server, load, tls, members, time, seeds, report, csv })) => {
+            let context = &Context { server, tls, ..configured(context, &[&report])? };
+            let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
+            return Ok(print(measured, &report.format, csv.as_deref()));
+        }
+        Some(Other::Disk { file }) => {
+            let syncs = read_syncs(&file)?;
+            let sync = Some(SyncTime::Percentiles(syncs.percentiles));
+            let statement = usual_disks(DiskModel { sync, ..DiskModel::default() });
+            println!("# {} syncs, from {}", syncs.count, shown(&file));
+            println!("{}", statement.expect("it has a latency"));
+        }
+        Some(Other::Simulator { measures, quick }) => {
+            let scale = if quick { 1 } else { 100 };
+            print!("{}", detsim::bench::table(&detsim::bench::measure(&measures, scale)));
+        }
+    }
+    Ok(0)
+}
+
+/// Measures scenarios, a load, or outages.
+fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
+    let context = &configured(context, &[&command.world, &command.job, &command.running])?;
+    let Bench { scenarios, seeds, faults, against, .. } = command;
+    let LoadArgs { load, time, warm_up } = command.load;
+    let format = command.job.format();
+    let csv = command.csv.as_deref();
+    let leader = command.cluster.leader.clone();
+    let cluster = command.cluster.options();
+    if faults != OutageArgs::default() {
+        let options = OutageOptions {
+            load,
+            cluster,
+            election_timeouts: faults.election_timeout,
+            heartbeat_intervals: faults.heartbeat_interval,
+            tolerate: faults.tolerate,
+            observe: time,
+            absence: faults.restart,
+            seeds,
+        };
+        return Ok(print(bench::outages(context, &options)?, format, csv));
+    }
+    let options = Options {
+        scenarios,
+        setup: Setup { load, cluster, leader, time, warm_up },
+        seeds,
+        variants: against.variant,
+        compare: against.compare,
+        baseline: against.baseline,
+        tolerance_per_10k: against.tolerance,
+        is_kept: format.json,
+    };
+    Ok(print(bench::bench(context, &options)?, format, csv))
+}
+
+/// Prints and writes the figures, and returns the exit code.
+fn print<R>(measured: Measured<R>, format: &FormatArgs, csv: Option<&Path>) -> u8 {
+    let Measured { rendered, cases, mut conclusion, .. } = measured;
+    if let Some(Err(Usage(why))) = csv.map(|file| output::write(file, rendered.csv)) {
+        conclusion.write_error.get_or_insert(format!("--csv: {why}"));
+    }
+    print!("{}", if format.json { rendered.json } else { rendered.text });
+    if interrupt::is_requested() {
+        format.say(INTERRUPTED);
+    }
+    output::index(&conclusion).iter().for_each(|path| format.say(&format!("\n{path}")));
+    format.finish(&conclusion, || junit(&cases, &[]))
+}

@@ -1,0 +1,121 @@
+//! `detsim enumerate`: crashes a member at each disk operation of a scenario in turn.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Usage, interrupt};
+use detsim_jobs::enumerate::{self, CrashKind, Enumerated, Operations, Options};
+use detsim_record::Verdict;
+use detsim_record::words::counted;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use crate::args::{JobArgs, WorldArgs, configured, time_or_zero};
+use crate::output::{junit, overruled};
+
+/// Maximum number of points listed per kind of failure.
+const SHOWN_MAX: usize = 10;
+
+#[derive(Args, Debug)]
+pub struct Enumerate {
+    /// A scenario's name or file.
+    scenario: String,
+    /// The seed.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The members or applications to crash.
+    ///
+    /// Each crashes at its own disk operations. A member brings the applications on its host.
+    /// Default: all.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    members: Vec<String>,
+    /// How a member crashes. With `kill`, its process is killed after the operation. With `power`,
+    /// its host loses power after it, and with `torn` halfway through it. `names` is for
+    /// applications: the host loses power, and all names survive, but no unsynced data.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = crash_kind)]
+    #[arg(default_value = "kill,power,torn,names")]
+    ending: Vec<CrashKind>,
+    /// Crash only at operation `17`, or at `every=6`.
+    #[arg(long, value_name = "N", value_parser = operations, default_value = "every=1")]
+    #[arg(hide_default_value = true)]
+    at: Operations,
+    /// Start no run after this time: `10m`.
+    ///
+    /// The renames, removals and syncs of scripts are tried first.
+    #[arg(long, value_name = "TIME", value_parser = time_or_zero)]
+    budget: Option<Duration>,
+    /// Restart a member this long after its crash.
+    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = time_or_zero)]
+    restart: Duration,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn crash_kind(text: &str) -> Result<CrashKind, String> {
+    let kind = CrashKind::ALL.into_iter().find(|kind| kind.name() == text);
+    kind.ok_or_else(|| {
+        format!("expected one of {}", CrashKind::ALL.map(CrashKind::name).join(", "))
+    })
+}
+
+fn operations(text: &str) -> Result<Operations, &'static str> {
+    let read = match text.strip_prefix("every=") {
+        Some(step) => step.parse().map(Operations::Every),
+        None => text.parse().map(Operations::Only),
+    };
+    read.map_err(|_| "expected a number like `17`, or `every=6` with a positive number")
+}
+
+pub fn enumerate(context: &Context, command: Enumerate) -> Result<u8, Usage> {
+    let Enumerate { scenario, seed, members, ending, at, budget, restart, world, job } = command;
+    let context = &configured(context, &[&world, &job])?;
+    let options = Options { scenario, seed, members, ending, at, budget, restart };
+    let done = enumerate::enumerate(context, &options)?;
+    if job.format().json {
+        eprint!("{}", overruled(&done.runs));
+    } else {
+        print(&done);
+    }
+    Ok(job.format().finish(&done.conclusion, || junit(&done.runs, done.empty.as_slice())))
+}
+
+/// Prints the failures by kind, a summary, and a command to replay.
+fn print(done: &Enumerated) {
+    let runs = &done.runs;
+    let failed = || runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
+    let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
+    failed().for_each(|run| by_kind.entry(run.failure()).or_default().push(run));
+    for (kind, runs) in by_kind {
+        println!("\n{kind}: {}", counted(runs.len(), "points"));
+        for run in runs.iter().take(SHOWN_MAX) {
+            println!("  {}: {}", run.scenario, run.explanation);
+        }
+    }
+    let tally = Tally::of(runs);
+    println!("{}{}", overruled(runs), tally.lines().join("\n"));
+    if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
+        println!("{} skipped, the first because {}", tally.skipped, run.explanation);
+    }
+    let rate = runs.len() as f64 / done.took.as_secs_f64().max(0.001);
+    let digits = usize::from(rate < 10.0);
+    let tried = counted(runs.len(), "crash points");
+    println!("{} of {tried} passed, {rate:.digits$} per second", tally.passed);
+    let all = counted(done.points, "points");
+    if interrupt::is_requested() {
+        println!("interrupted: the scenario has {all}");
+    } else if runs.len() < done.points {
+        println!("the budget left {} of {all} untried", done.points - runs.len());
+    }
+    if done.healed > 0 {
+        let why = "the script had healed all faults by then";
+        println!("{} of the crash points had no effect: {why}", done.healed);
+    }
+    if let Some(worst) = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations))
+    {
+        println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
+    }
+}

@@ -1,0 +1,164 @@
+//! `detsim rehearse`: runs the user's release of etcd with the user's configuration through what
+//! happens to a cluster in its life, and says what to change.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use detsim::language::apps;
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::{Context, Usage};
+use detsim_jobs::rehearse::{self, Options, Rehearsed, Runbook, STEPS};
+
+use crate::args::{DiskArgs, JobArgs, configured, time};
+use crate::output;
+
+#[derive(Args, Debug)]
+pub struct Rehearse {
+    /// The files that configure and start etcd.
+    ///
+    /// They can be units, manifests, a Compose file, a start script, etcd's YAML, or a running
+    /// etcd's command line or log: one for each member, or one as the pattern for all. Default:
+    /// three plain members.
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// The release that you run: `etcd=3.6`.
+    ///
+    /// It can also be `etcd=3.5.21` or `etcd=PATH`. If this machine lacks a release, detsim builds
+    /// it with Go, or downloads it if Go is not installed. Default: the release in the tag of the
+    /// container image.
+    #[arg(long, value_name = "NAME=PATH")]
+    server: Option<String>,
+    /// Also upgrade to this release, and go back.
+    ///
+    /// It is a release such as `3.7`, or `etcd=PATH`.
+    #[arg(long, value_name = "RELEASE")]
+    upgrade_to: Option<String>,
+    /// Also restore this snapshot.
+    ///
+    /// It can also be a copy of `member/snap/db`, or a data directory. It is only read.
+    #[arg(long, value_name = "FILE")]
+    backup: Option<PathBuf>,
+    /// The size of the cluster, if it is larger than the files say.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    members: Option<u8>,
+    /// Seek the certificates and other files that the configuration names below this directory.
+    /// Otherwise they are sought beside it, and below the directory that holds its `etc`.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Print what was understood, and run nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Neither write nor rehearse a patch.
+    #[arg(long)]
+    no_patch: bool,
+    /// Rehearse only the first start and these steps.
+    #[arg(long, value_name = "STEP", value_delimiter = ',', hide_possible_values = true)]
+    #[arg(value_parser = PossibleValuesParser::new(STEPS))]
+    #[arg(long_help = format!("Rehearse only the first start and these steps: {}.", STEPS.join(", ")))]
+    only: Vec<String>,
+    /// The seeds with which each step runs. The report shows the worst run.
+    #[arg(long, value_name = "A..B", default_value = "1..1", value_parser = seeds::ending)]
+    seeds: Seeds,
+    #[command(flatten)]
+    job: JobArgs,
+    #[command(flatten)]
+    conditions: ConditionArgs,
+    #[command(flatten)]
+    runbook: RunbookArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Links, disks and load")]
+struct ConditionArgs {
+    /// A step fails if clients are not served for longer than this.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
+    max_outage: Duration,
+    /// The round-trip time between members, as `ping` shows it. Default: 0.4 to 2 ms.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    rtt: Option<Duration>,
+    /// The writes of your clients, to tell when the quota is full:
+    /// `100/s,size=4KB,compacted-every=5m`. Default: 10/s, with values of 1KB. No client compacts
+    /// the history, except every 5m for Kubernetes' own etcd.
+    #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
+    load: Vec<String>,
+    #[command(flatten)]
+    disks: DiskArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Your scripts")]
+struct RunbookArgs {
+    /// Also run your restore script.
+    ///
+    /// Give it with its arguments. It runs as root on every member's host.
+    #[arg(long, value_name = "COMMAND", value_parser = script)]
+    restore_script: Option<String>,
+    /// The script that makes its backup, on the first member's host. Default: a new snapshot in
+    /// the directory of --backup-dir.
+    #[arg(long, value_name = "COMMAND", value_parser = script, requires = "restore_script")]
+    backup_script: Option<String>,
+    /// The directory on the hosts in which the scripts keep backups. It is copied to all members.
+    #[arg(long, value_name = "DIR", default_value = Runbook::BACKUP_DIR, value_parser = absolute)]
+    #[arg(requires = "restore_script")]
+    backup_dir: String,
+    /// The name of that snapshot, if no script makes it.
+    #[arg(long, value_name = "NAME", default_value = Runbook::BACKUP_NAME)]
+    #[arg(requires = "restore_script")]
+    backup_name: String,
+    /// What the operator types when a script asks. Can be repeated. Default: yes, or y.
+    #[arg(long, value_name = "TEXT", requires = "restore_script")]
+    answer: Vec<String>,
+}
+
+fn script(text: &str) -> Result<String, String> {
+    let (_, words) = apps::split(text).ok_or("it is empty, or a quote is not closed")?;
+    let program = &words[0];
+    let is_here = Path::new(program).is_file();
+    match program.contains('/') {
+        true if !is_here => Err(format!("there is no file {program}")),
+        false if is_here && text.starts_with(program) => Ok(format!("./{text}")),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+fn absolute(text: &str) -> Result<String, &'static str> {
+    text.starts_with('/').then(|| text.to_owned()).ok_or("expected an absolute path")
+}
+
+pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
+    let Rehearse { files, members, root, upgrade_to, backup, no_patch, only, seeds, .. } = command;
+    let ConditionArgs { max_outage, rtt, load, disks } = command.conditions;
+    let RunbookArgs { restore_script, backup_script, backup_dir, backup_name, answer } =
+        command.runbook;
+    let options = Options {
+        files,
+        members,
+        root,
+        upgrade_to,
+        backup,
+        runbook: Runbook { restore_script, backup_script, backup_dir, backup_name, answer },
+        no_patch,
+        only,
+        seeds,
+        max_outage,
+        rtt,
+        disk: disks.disk(),
+        load,
+    };
+    if command.dry_run {
+        let (cluster, scenario) = rehearse::understand(&options)?;
+        cluster.text().lines().for_each(|line| println!("# {line}"));
+        print!("{scenario}");
+        return Ok(0);
+    }
+    let server = Vec::from_iter(command.server);
+    let context = &Context { server, ..configured(context, &[&command.job])? };
+    let format = command.job.format();
+    let Rehearsed { report, fails_on_warnings, conclusion } =
+        rehearse::rehearse(context, &options)?;
+    print!("{}", if format.json { report.json() } else { report.text() });
+    output::index(&conclusion).iter().for_each(|path| format.say(path));
+    Ok(format.finish(&conclusion, || report.junit(fails_on_warnings)))
+}

@@ -1,0 +1,236 @@
+//! `detsim replay`: repeats one run, looks inside it, writes its report, or compares it with another.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Usage, inside, interrupt};
+use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
+use detsim_record::words::{counted, seconds};
+use detsim_record::{Time, Verdict};
+use detsim_reports::story;
+use detsim_results::run_summary::{RunSummary, json_line};
+
+use crate::args::{CriteriaArgs, FormatArgs, WorldArgs, configured, time};
+use crate::output;
+
+/// How many stacks of each host are printed without `--verbose`.
+const STACKS: usize = 8;
+
+/// The options of a plain replay, which a report or a comparison does not have.
+const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN))]
+#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN).conflicts_with("report"))]
+pub struct Replay {
+    /// A scenario, `swarm`, or a run's bundle, plan, record or report.
+    run: Option<String>,
+    /// The run with which `--diff` compares it.
+    #[arg(requires = "diff", conflicts_with = "without")]
+    other: Option<String>,
+    /// The seed, if the file does not name it.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Write an HTML report, and print only its path.
+    ///
+    /// The report has the timeline and the findings. A record (`.json`) is not run again. The exit
+    /// code is 0, whatever the verdict.
+    #[arg(long, group = "report")]
+    explain: bool,
+    /// Like `--explain`, and also find when the failure became inevitable, and which source of
+    /// randomness decided it. The run is repeated with new random choices from different moments
+    /// on. TIME limits this search. Default: one minute.
+    #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "1m", group = "report")]
+    certainty: Option<Duration>,
+    /// Like `--explain`, but write the report to this file. Default: a new directory in
+    /// `detsim-out/explain` (`reports/out/explain` inside detsim's repository).
+    #[arg(long = "out", short = 'o', value_name = "FILE", group = "report")]
+    report_file: Option<PathBuf>,
+    /// Show where the run and OTHER begin to differ.
+    ///
+    /// A record (`.json`) is not run again. The exit code is 0, whether or not they differ.
+    #[arg(long, group = "comparison")]
+    diff: bool,
+    /// Compare it with its run without these lines.
+    ///
+    /// Every statement that contains the text is left out. The option can be repeated.
+    #[arg(long, value_name = "TEXT", group = "comparison")]
+    without: Vec<String>,
+    /// Look inside the run at `2.5s`, or its `finding`.
+    ///
+    /// This prints the members' goroutines, and saves their disks for `etcdutl` and `bbolt`.
+    #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with = "json")]
+    stop_at: Option<Moment>,
+    /// With --stop-at: attach gdb to this member or application instead, and let the run go on.
+    #[arg(long, value_name = "MEMBER", requires = "stop_at")]
+    gdb: Option<String>,
+    /// Save the run, to replay it on another machine.
+    #[arg(long, value_name = "FILE", value_parser = bundle)]
+    bundle: Option<PathBuf>,
+    /// Put the run's servers, applications, libraries and files into that bundle.
+    #[arg(long, requires = "bundle")]
+    with_files: bool,
+    /// Run the programs of a bundle without asking.
+    #[arg(long, short)]
+    yes: bool,
+    /// Look the scenario and seed up in this archive of `detsim nightly`, and say whether the
+    /// replay has reproduced that night's run.
+    #[arg(long, value_name = "DIR")]
+    archive: Option<PathBuf>,
+    /// Also explain the violations that follow from the main one, and list what was checked. With
+    /// --stop-at, list all goroutines.
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
+    /// Write the event trace to this file, one event per line.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    criteria: CriteriaArgs,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Moment {
+    At(Time),
+    Finding,
+}
+
+fn moment(text: &str) -> Result<Moment, &'static str> {
+    match time(text) {
+        Ok(time) => Ok(Moment::At(Time::ZERO.after(time))),
+        Err(_) if text == "finding" => Ok(Moment::Finding),
+        Err(_) => Err("expected `finding`, or a time above zero like `2.5s`"),
+    }
+}
+
+fn bundle(text: &str) -> Result<PathBuf, &'static str> {
+    text.ends_with(".bundle").then(|| text.into()).ok_or("the name must end in .bundle")
+}
+
+pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
+    let context = &configured(context, &[&command.world, &command.criteria])?;
+    let Some(name) = command.run.clone() else {
+        let seed = command.seed.map_or("N".to_owned(), |seed| seed.to_string());
+        let example = context.command(&["replay", "swarm", "--seed", &seed], &[]);
+        return Err(Usage(format!(
+            "name a scenario or a file to replay. For a seed of a sweep or a night, run `{example}`"
+        )));
+    };
+    let source = &Source { name, seed: command.seed, is_trusted: command.yes };
+    if command.diff || !command.without.is_empty() {
+        print_difference(&replay::diff(
+            context,
+            source,
+            command.other.as_deref(),
+            &command.without,
+        )?);
+    } else if command.explain || command.certainty.is_some() || command.report_file.is_some() {
+        let file = command.report_file.as_deref();
+        let explained = replay::explain(context, source, command.certainty, file)?;
+        if command.certainty.is_some() {
+            println!("{}", story::certainty::render(&explained.record));
+        }
+        println!("{}", shown(&explained.file));
+    } else {
+        return tell(context, source, command);
+    }
+    Ok(interrupt::exit_code(0))
+}
+
+/// Replays the run and prints its story.
+fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usage> {
+    let format = &command.format;
+    let options = Options {
+        archive: command.archive.clone(),
+        keeps_trace: command.trace.is_some(),
+        bundle: command.bundle.clone(),
+        with_files: command.with_files,
+    };
+    let replayed = replay::replay(context, source, &options);
+    if replayed.is_err() && interrupt::is_requested() {
+        format.write_junit(|| output::junit(&[], &[]))?;
+    }
+    let replayed = &replayed?;
+    let Replayed { record, trace, command: again, comparison, .. } = replayed;
+    if let Some(file) = &command.trace {
+        output::write(file, trace.join("\n") + "\n")?;
+    }
+    let summary = || RunSummary { command: again.clone(), ..RunSummary::of(record) };
+    format.write_junit(|| output::junit(&[summary()], &[]))?;
+    if !format.json {
+        let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
+        print!("{}", story::render(record, detail));
+    }
+    comparison.iter().for_each(|line| format.say(line));
+    match command.stop_at {
+        Some(moment) => look(command, moment, replayed)?,
+        None if format.json => println!("{}", json_line(record, again)),
+        None if record.verdict > Verdict::Accepted => println!("{again}"),
+        None if !record.expected.is_empty() => {
+            println!("With `--fail-on findings`, the expected violation fails the run.");
+        }
+        None => {}
+    }
+    Ok(record.verdict.exit_code())
+}
+
+/// Prints the hosts' goroutines and saves their disks, or starts gdb.
+fn look(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usage> {
+    let job = &replayed.named.job()?;
+    let choice = &replayed.named.choice;
+    let at = match moment {
+        Moment::At(time) => Some(time),
+        Moment::Finding => inside::time_of_finding(&replayed.record),
+    };
+    let at =
+        at.ok_or_else(|| Usage("--stop-at: the run has no finding; name a time".to_owned()))?;
+    if let Some(host) = &command.gdb {
+        return inside::debug(job, choice, at, host);
+    }
+    let hosts = inside::hosts_at(job, choice, at)?;
+    let folder = Folder::open(None, "replay")?;
+    for host in &hosts {
+        let path = shown(&folder.path().join(&host.stem));
+        host.save(&folder).map_err(|error| Usage(format!("{path}: {error}")))?;
+        println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
+        println!("  disk: {}", if host.files.is_empty() { "empty" } else { &path });
+        let stacks = host.goroutines();
+        if !stacks.is_empty() {
+            println!("  goroutines: {path}.goroutines");
+        }
+        let listed = if command.verbose { stacks.len() } else { STACKS.min(stacks.len()) };
+        for stack in &stacks[..listed] {
+            println!("  {:>4}  {:<20} {}", stack.count, stack.state, stack.place);
+        }
+        if listed < stacks.len() {
+            println!("        and {}", counted(stacks.len() - listed, "more stacks"));
+        }
+    }
+    if let Some(host) = hosts.first().filter(|_| !choice.servers().is_empty()) {
+        println!("\nTo debug a member from this moment on, add `--gdb {}`.", host.name.0);
+    }
+    Ok(())
+}
+
+fn print_difference(Difference { names, records: [one, other], first_event }: &Difference) {
+    let environments = other.environment.as_ref().zip(one.environment.as_ref());
+    if let Some(change) = environments.and_then(|(other, one)| other.change_since(one)) {
+        println!("from the first run to the second, {change}");
+    }
+    print!("{}", story::compare::render([one, other], names.each_ref().map(String::as_str)));
+    let Some((number, [left, right])) = first_event else { return };
+    println!("\nthe first difference is internal event {number}, which clients cannot see");
+    if left == right {
+        println!("  {left}, with different content");
+    } else {
+        println!("  {left}\n  {right}");
+    }
+    println!("`detsim replay --trace FILE` writes every such event in full");
+}

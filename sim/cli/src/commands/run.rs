@@ -1,0 +1,238 @@
+//! `detsim run`, which is also the default command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::{Conclusion, Context, Usage, interrupt};
+use detsim_jobs::planted;
+use detsim_jobs::run::{self, Compared, Demonstration, Options, Repeated, Runs};
+use detsim_record::Verdict;
+use detsim_record::words::counted;
+use detsim_reports::summary;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+use serde_json::json;
+
+use super::tour;
+use crate::args::{EndpointArgs, FormatArgs, JobArgs, ShrinkArgs, WorldArgs, configured, time};
+use crate::console;
+use crate::output::{self, ColourArgs, INTERRUPTED, junit, overruled};
+
+#[derive(Args, Debug)]
+pub struct Run {
+    /// Scenarios by name, groups of them (`partition`), or files. Default: all.
+    scenarios: Vec<String>,
+    #[command(flatten)]
+    how: RunArgs,
+}
+
+/// How to run scenarios.
+#[derive(Args, Debug)]
+pub struct RunArgs {
+    /// Run only this seed.
+    #[arg(long, conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// A range of seeds: `1..500` or `1000..`.
+    ///
+    /// Without seeds or `--budget`, the first five seeds run for up to a minute.
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
+    /// Start no run after this time: `10m`, `90s`.
+    ///
+    /// Every scenario still runs at least once.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    budget: Option<Duration>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    job: JobArgs,
+    /// Run every seed twice in fresh processes and compare the traces.
+    #[arg(long)]
+    check_determinism: bool,
+    /// Print a row for each scenario, even if there are many.
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
+    #[command(flatten)]
+    afterwards: ShrinkArgs,
+    #[command(flatten)]
+    look: ColourArgs,
+    /// Write the event trace of a single run to this file, one event per line.
+    #[arg(long, value_name = "FILE", hide = true, conflicts_with_all = ["junit", "check_determinism"])]
+    trace: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: EndpointArgs,
+}
+
+impl RunArgs {
+    fn options(&self, scenarios: Vec<String>) -> Options {
+        Options {
+            scenarios,
+            seeds: self.seed.map(Seeds::one).or(self.seeds),
+            budget: self.budget,
+            // The lines of JSON are printed before anything could be shrunk.
+            shrink: if self.job.format().json { Duration::ZERO } else { self.afterwards.shrink },
+            is_tour: false,
+        }
+    }
+}
+
+pub fn run(context: &Context, command: Run) -> Result<u8, Usage> {
+    execute(context, &command.how, &command.how.options(command.scenarios))
+}
+
+/// Runs the tour, or all scenarios if the user gives seeds or a budget.
+pub fn default_command(context: &Context, how: &RunArgs) -> Result<u8, Usage> {
+    let mut options = how.options(Vec::new());
+    if options.seeds.is_none() && options.budget.is_none() {
+        let library = context.library();
+        let tour = tour::scenarios();
+        // Beside a folder of the user's own scenarios, success must mean that those have passed.
+        options.is_tour = tour.iter().all(|name| library.names().any(|known| known == name));
+        options.scenarios = if options.is_tour { tour } else { Vec::new() };
+        options.seeds = Some(Seeds::one(1));
+    }
+    execute(context, how, &options)
+}
+
+fn execute(context: &Context, how: &RunArgs, options: &Options) -> Result<u8, Usage> {
+    let context = &configured(context, &[&how.world, &how.job, &how.cluster])?;
+    let format = how.job.format();
+    if let Some(file) = &how.trace {
+        let (record, trace) = run::trace(context, options)?;
+        output::write(file, trace.join("\n") + "\n")?;
+        return Ok(record.verdict.exit_code());
+    }
+    if how.check_determinism {
+        return check_determinism(context, options, format);
+    }
+    let done = run::run(context, options)?;
+    let is_toured = options.is_tour && !how.verbose;
+    match tour::screen(&context.program, &done).filter(|_| is_toured) {
+        _ if format.json => eprint!("{}", overruled(&done.runs)),
+        Some(screen) => print!("{screen}"),
+        None => print(&done, how),
+    }
+    Ok(format.finish(&done.conclusion, || junit(&done.runs, &[])))
+}
+
+/// Prints a table of verdicts, the failures by signature, the report's path, and the command that
+/// replays the worst failure.
+fn print(done: &Runs, how: &RunArgs) {
+    let runs = &done.runs;
+    let colours = how.look.colours();
+    let rows = match how.verbose {
+        true => summary::table(runs, colours),
+        false => summary::renamed_table(&summary::by_folder(runs), &Tally::of(runs), colours),
+    };
+    print!("{rows}{}", done.requested.summary(&done.requests()));
+    if let Some(line) = skipped(runs).filter(|_| done.is_long() && !how.verbose) {
+        println!("{line}");
+    }
+    if done.planted > 0 {
+        let what = format!("{} scenarios with planted defects were not run", done.planted);
+        println!("{what}; to run them, use `{}`", planted::COMMAND);
+    }
+    let counts = BTreeSet::from_iter(done.counts().into_values());
+    if interrupt::is_requested() {
+        println!("{INTERRUPTED}");
+    } else if done.had_budget && done.counts().len() > 1 {
+        let each = match counts.first().zip(counts.last()) {
+            Some((least, most)) if least < most => format!("{least} to {most} seeds"),
+            _ => counted(counts.first().copied().unwrap_or(0), "seeds"),
+        };
+        println!("each scenario ran with {each}; `--budget 10m` runs more");
+    }
+    let directory = shown(&done.conclusion.directory);
+    print_demonstrations(done, &directory);
+    let report = output::index(&done.conclusion).unwrap_or_default();
+    match summary::groups(runs).first().and_then(|group| group.runs.first()) {
+        // The command for the worst failure's shortest run comes last, for easy copying.
+        Some(worst) => {
+            println!("\n{}\n{report}\n{}", summary::failures(runs, &directory), worst.command);
+        }
+        None => println!("\n{report}"),
+    }
+}
+
+fn print_demonstrations(done: &Runs, directory: &str) {
+    if done.is_long() && !done.demonstrations.is_empty() {
+        let scenarios = counted(done.demonstrations.len(), "scenarios");
+        println!("{scenarios} passed by causing a violation on purpose; the report has the pages");
+        return;
+    }
+    for (name, Demonstration { signature, sentence, page, command, .. }) in &done.demonstrations {
+        println!("\n{name} passed because it causes {signature} on purpose");
+        println!("  {sentence}\n  {directory}/{page}\n  {command}");
+    }
+}
+
+/// One line on the scenarios that were skipped, for a table that has no row for each.
+fn skipped(runs: &[RunSummary]) -> Option<String> {
+    let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for run in runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
+        reasons.entry(&run.explanation).or_default().insert(&run.scenario);
+    }
+    let all: usize = reasons.values().map(BTreeSet::len).sum();
+    let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
+    let some =
+        if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
+    let world = if runs.iter().all(|run| run.servers.is_empty()) { "process" } else { "loop" };
+    Some(format!("skipped {}: {some}{reason}; try `--world {world}`", counted(all, "scenarios")))
+}
+
+fn check_determinism(
+    context: &Context,
+    options: &Options,
+    format: &FormatArgs,
+) -> Result<u8, Usage> {
+    let Repeated { mut runs, equal, exit_code } =
+        run::check_determinism(context, options, |run, compared| {
+            console::suspend(|| print_compared(run, compared, format));
+        })?;
+    eprint!("{}", overruled(&runs));
+    if !format.json {
+        println!("{}", Tally::of(&runs).lines().join("\n"));
+        println!("{equal} of {} had identical events when repeated", counted(runs.len(), "runs"));
+        // The worst failure's command comes last, where it is easy to copy.
+        runs.sort_by_key(|run| run.verdict);
+        for run in runs.iter().filter(|run| run.has_failed() && run.overruled.is_none()) {
+            println!("{}", run.command);
+        }
+    }
+    Ok(format.finish(&Conclusion { exit_code, ..Conclusion::default() }, || junit(&runs, &[])))
+}
+
+fn print_compared(run: &RunSummary, compared: &Compared, format: &FormatArgs) {
+    let RunSummary { scenario, seed, explanation, .. } = run;
+    let name = format!("{scenario} with seed {seed}");
+    match compared {
+        Compared::Equal(hash) if format.json => {
+            let line = json!({
+                "scenario": scenario, "seed": seed, "servers": run.servers,
+                "deterministic": (!run.was_skipped()).then_some(true),
+                "trace_hash": hash, "verdict": run.verdict, "explanation": explanation
+            });
+            println!("{line}");
+        }
+        Compared::Equal(_) if run.was_skipped() => println!("{name} was skipped: {explanation}"),
+        Compared::Equal(_) if run.verdict == Verdict::Undecided => {
+            println!("{name} is undecided: {explanation}");
+        }
+        Compared::Equal(_) => {}
+        Compared::Differ(hashes) if format.json => {
+            let line = json!({
+                "scenario": scenario, "seed": seed, "deterministic": false,
+                "trace_hashes": hashes, "first_difference": explanation
+            });
+            println!("{line}");
+        }
+        Compared::Differ([one, other]) => {
+            println!("{name}: trace hashes {one} and {other}\n{explanation}");
+        }
+        Compared::Broken => eprintln!("{name}: {explanation}"),
+    }
+}

@@ -1,0 +1,316 @@
+//! `detsim sweep` and `detsim nightly`, and `detsim merge` for the shards of either.
+
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use detsim::run::VOCABULARY;
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::seeds::shard::Shard;
+use detsim_campaign::{Context, Usage, interrupt};
+use detsim_jobs::merge::{self, Merged};
+use detsim_jobs::nightly::{self, ArchiveOptions, Nights};
+use detsim_jobs::sweep::{self, Apps, CodeOptions, Options, Swept};
+use detsim_reports::nights::Format;
+use detsim_reports::summary;
+use detsim_reports::sweep::{situations, swarm};
+
+use crate::args::{
+    CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorldArgs, configured, share, time,
+};
+use crate::console::Console;
+use crate::output::{self, ColourArgs};
+
+#[derive(Args, Debug)]
+pub struct Sweep {
+    /// Run only this seed.
+    #[arg(long, conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// A range of seeds: `1..500` or `1000..`.
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
+    /// Start no run after this time: `10m`, `8h`.
+    ///
+    /// Default: one minute, unless the range of seeds has an end.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    budget: Option<Duration>,
+    /// Run this share of the seeds a second time in a fresh process, and compare the traces.
+    #[arg(long, value_name = "SHARE", value_parser = share, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "0%", default_missing_value = "1%")]
+    check_determinism: u32,
+    /// Resume the latest sweep, or the one in `--out`, skipping finished seeds. An unfinished sweep
+    /// in `--out` goes on without this flag too, if the options are the same.
+    #[arg(long)]
+    resume: bool,
+    /// Print the seeds' scenarios, and run nothing.
+    ///
+    /// Of a range without an end, only the first seed is printed.
+    #[arg(long, conflicts_with_all = ["budget", "resume", "json"])]
+    dry_run: bool,
+    /// Print each seed's generated scenario when it finishes.
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
+    #[command(flatten)]
+    look: ColourArgs,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    job: JobArgs,
+    #[command(flatten)]
+    suite: SuiteArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct Nightly {
+    /// Start no run after this time: `30m`, `8h`.
+    ///
+    /// Each scenario still runs at least once.
+    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "seeds")]
+    budget: Option<Duration>,
+    /// Run so many fresh seeds, or a range.
+    ///
+    /// A number such as `500` counts the seeds of all shards together. A range such as `1..500`
+    /// names the seeds, whether or not earlier nights have had them.
+    #[arg(long, value_name = "N|A..B", value_parser = night_seeds)]
+    seeds: Option<NightSeeds>,
+    #[command(flatten)]
+    memory: ArchiveArgs,
+    /// Put the servers, applications, libraries and files of each failure into its bundle.
+    #[arg(long)]
+    with_files: bool,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    job: JobArgs,
+    #[command(flatten)]
+    suite: SuiteArgs,
+}
+
+/// A count, or else a range.
+type NightSeeds = (Option<NonZeroU64>, Option<Seeds>);
+
+fn night_seeds(text: &str) -> Result<NightSeeds, &'static str> {
+    match (text.parse().ok(), text.parse().ok()) {
+        (None, None) => Err("expected a count like `500`, or a range like `1..500`"),
+        seeds => Ok(seeds),
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct Merge {
+    /// The output directories of the shards.
+    #[arg(required = true)]
+    folders: Vec<PathBuf>,
+    #[command(flatten)]
+    report: ReportArgs,
+    #[command(flatten)]
+    look: ColourArgs,
+    #[command(flatten)]
+    criteria: CriteriaArgs,
+    #[command(flatten)]
+    memory: ArchiveArgs,
+}
+
+/// The options that sweeps and nights have in common.
+#[derive(Args, Debug)]
+struct SuiteArgs {
+    /// Scenarios, profiles or directories of them. Default: `swarm`.
+    ///
+    /// A scenario runs with every seed, or once if it names its own. For a profile, each seed
+    /// generates a scenario around it. `swarm` rotates through the built-in profiles (`detsim list
+    /// profiles`).
+    scenarios: Vec<String>,
+    /// Run part I of N of the seeds here: `3/8`.
+    ///
+    /// `auto` takes I and N from a Slurm array. `auto/8` also takes I from an indexed Kubernetes
+    /// job. `detsim merge` combines the results.
+    #[arg(long, value_name = "I/N")]
+    shard: Option<Shard>,
+    /// How long faults are injected in a generated scenario, unless a profile needs more.
+    /// Default: 8s, or 4s for real servers in simulated time. Applications get at least 30s.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    faults: Option<Duration>,
+    /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
+    /// `14370,18667`, or `all`.
+    #[arg(long, value_name = "DEFECTS")]
+    reproduce: Option<String>,
+    #[command(flatten)]
+    afterwards: ShrinkArgs,
+    /// List the lines that this unified diff changes or guards, and that never ran. The server must
+    /// be built with the patch.
+    #[arg(long, value_name = "FILE")]
+    diff: Option<PathBuf>,
+    /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that
+    /// it passes, and a known defect fails a run if only the patched server shows it. Without
+    /// `--diff`, the functions that differ count as changed, so build both with the same Go and
+    /// settings.
+    #[arg(long, value_name = "NAME=PATH")]
+    base: Option<String>,
+    /// Do not measure which lines of a sandboxed etcd are executed. That changes no run.
+    #[arg(long, conflicts_with_all = ["diff", "base"])]
+    no_coverage: bool,
+    #[command(flatten)]
+    apps: AppArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Your own program")]
+struct AppArgs {
+    /// Test this program, with faults aimed at it.
+    ///
+    /// In single quotes, `${endpoints}` stands for the members' URLs, and `${name}` for a1, a2 and
+    /// so on. Repeat the option for programs that work together.
+    #[arg(long, value_name = "COMMAND")]
+    app: Vec<String>,
+    /// Run so many copies of each program.
+    ///
+    /// Each has its own host. Default: 1.
+    #[arg(long, value_name = "N", requires = "app", value_parser = clap::value_parser!(u8).range(1..=20))]
+    copies: Option<u8>,
+    /// The files and directories that the programs read, separated by commas.
+    #[arg(long, value_name = "PATHS", requires = "app")]
+    files: Option<String>,
+    /// Restart a program this long after it exits. No exit then fails a run, not even a crash.
+    #[arg(long, value_name = "TIME", value_parser = time, requires = "app")]
+    restart: Option<Duration>,
+    /// Show each program only so many processors.
+    #[arg(long, value_name = "N", requires = "app")]
+    cores: Option<u64>,
+    /// Also restore the cluster from a snapshot, which loses the latest writes.
+    #[arg(long, requires = "app")]
+    restore: bool,
+    /// Leave out these nemeses: `lease-timeout,kill`.
+    #[arg(long, value_name = "NEMESES", value_delimiter = ',', requires = "app")]
+    #[arg(value_parser = PossibleValuesParser::new(VOCABULARY.nemeses.iter().map(|it| it.name)))]
+    #[arg(hide_possible_values = true)]
+    without: Vec<String>,
+}
+
+impl SuiteArgs {
+    fn options(self, seeds: Option<Seeds>, budget: Option<Duration>) -> Options {
+        let SuiteArgs { scenarios, shard, faults, reproduce, diff, base, no_coverage, .. } = self;
+        let AppArgs { app: commands, copies, files, restart, cores, restore, without } = self.apps;
+        let copies = copies.unwrap_or(1);
+        Options {
+            scenarios,
+            apps: Apps { commands, copies, files, restart, cores, restore, without },
+            seeds,
+            budget,
+            shard,
+            faults,
+            reproduce,
+            code: CodeOptions { diff, base, no_coverage },
+            shrink: self.afterwards.shrink,
+            ..Options::default()
+        }
+    }
+}
+
+#[derive(Args, Debug)]
+struct ArchiveArgs {
+    /// The archive, to be kept between nights.
+    ///
+    /// It is created if it is missing.
+    #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
+    archive: PathBuf,
+    /// Keep the results of single runs for only this many nights. They take about 60 MB per
+    /// core-hour. Each night's totals and failures are always kept. Default: all nights.
+    #[arg(long, value_name = "NIGHTS")]
+    keep_runs: Option<NonZeroUsize>,
+}
+
+impl ArchiveArgs {
+    fn options(self) -> ArchiveOptions {
+        ArchiveOptions { directory: self.archive, keep_runs: self.keep_runs }
+    }
+}
+
+pub fn sweep(context: &Context, command: Sweep) -> Result<u8, Usage> {
+    let context = &configured(context, &[&command.world, &command.job])?;
+    let options = Options {
+        repeated_per_10k: command.check_determinism,
+        resume: command.resume,
+        announces_scenarios: command.verbose,
+        ..command.suite.options(command.seed.map(Seeds::one).or(command.seeds), command.budget)
+    };
+    if command.dry_run {
+        for (index, script) in sweep::scripts(context, &options)?.enumerate() {
+            print!("{}{script}", if index > 0 { "\n" } else { "" });
+        }
+        return Ok(0);
+    }
+    let code = print_sweep(&sweep::sweep(context, &options)?, command.job.format(), command.look);
+    if interrupt::is_requested() {
+        eprintln!("interrupted: not all seeds were run; add `--resume` to the command to continue");
+    }
+    Ok(code)
+}
+
+pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
+    let mut context = configured(context, &[&command.world, &command.job])?;
+    let format = command.job.format();
+    if format.json {
+        context.monitor = &Console::Json;
+    }
+    let (count, seeds) = command.seeds.unwrap_or_default();
+    let options = nightly::Options {
+        sweep: command.suite.options(seeds, command.budget),
+        count,
+        archive: command.memory.options(),
+        with_files: command.with_files,
+    };
+    Ok(print_night(&nightly::nightly(&context, &options)?, format))
+}
+
+pub fn merge(context: &Context, command: Merge) -> Result<u8, Usage> {
+    let context = &configured(context, &[&command.report, &command.criteria])?;
+    let format = &command.report.format;
+    Ok(match merge::merge(context, &command.folders, &command.memory.options())? {
+        Merged::Sweep(swept) => print_sweep(&swept, format, command.look),
+        Merged::Night(nights) => print_night(&nights, format),
+    })
+}
+
+/// Returns the exit code.
+fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
+    let Swept { results, goals, incomplete, json, conclusion } = swept;
+    let runs = &results.runs;
+    incomplete.iter().for_each(|case| eprintln!("{}", case.explanation));
+    let code = format.finish(conclusion, || output::junit(runs, incomplete.as_slice()));
+    if format.json {
+        eprint!("{}", output::overruled(runs));
+        println!("{json}");
+        return code;
+    }
+    print!("{}", summary::short_table(runs, look.colours()));
+    // The goals are those of generated scenarios. For others they are only in the HTML report.
+    if runs.iter().any(|run| run.scenario == sweep::NAME) {
+        print!("{}", swarm::summary(results, goals));
+    }
+    print!("{}{}", situations::text(runs), swarm::reach(results, goals));
+    let failures = summary::failures(runs, &shown(&conclusion.directory));
+    let gap = if failures.is_empty() { "" } else { "\n" };
+    println!("{gap}{failures}\n{}", output::index(conclusion).unwrap_or_default());
+    if let Some(worst) = summary::groups(runs).first().and_then(|group| group.runs.first()) {
+        println!("{}", worst.command);
+    }
+    code
+}
+
+/// Returns the exit code.
+fn print_night(nights: &Nights, format: &FormatArgs) -> u8 {
+    let report = nights.report();
+    if format.json {
+        print!("{}", report.json());
+    } else {
+        if std::env::var_os("GITHUB_ACTIONS").is_some() && nights.shard.is_none() {
+            print!("{}", report.annotations());
+        }
+        let page = output::index(&nights.conclusion).unwrap_or_default();
+        println!("{}\n{page}", report.text(Format::Plain));
+    }
+    format.finish(&nights.conclusion, || report.junit())
+}

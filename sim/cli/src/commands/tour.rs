@@ -1,0 +1,78 @@
+//! What `detsim` without a command runs and prints: four accidents, on one screen.
+
+use std::fmt::Write;
+
+use detsim_campaign::paths::shown;
+use detsim_jobs::run::{Demonstration, Runs};
+use detsim_record::Verdict;
+
+/// The columns of an ordinary terminal.
+const WIDTH: usize = 80;
+
+/// Each scenario, with what it does and what its `expect` lines demand.
+const ACCIDENTS: [(&str, &str); 4] = [
+    (
+        "bootstrap/new-again-wiped",
+        "A wrong initial-cluster-state: a member loses its disk and is started as `new`. It must \
+         refuse to run, and the other two must keep serving.",
+    ),
+    (
+        "bootstrap/token-collision-peer-hidden",
+        "A token collision: two wiped members form a new cluster with the old token.",
+    ),
+    (
+        "partition/leader-isolated",
+        "A partition: the leader is cut off. The others must elect a new one, and the old one \
+         must answer no linearizable read.",
+    ),
+    (
+        "disaster/kube-watchers",
+        "A restore: a Kubernetes cluster's etcd is restored without --bump-revision.",
+    ),
+];
+
+/// The names of the scenarios.
+pub fn scenarios() -> Vec<String> {
+    ACCIDENTS.iter().map(|(name, _)| (*name).to_owned()).collect()
+}
+
+/// The screen for these runs. It is `None` unless each is a plain
+/// pass, because only the usual report explains anything else.
+pub fn screen(program: &str, done: &Runs) -> Option<String> {
+    let runs = &done.runs;
+    let folder = shown(&done.conclusion.directory);
+    let first = runs.first()?;
+    let servers = first.tested().join(" and ");
+    let seed = first.seed;
+    let mut text = wrap("", &format!("Four accidents with seed {seed}, on {servers}."));
+    for (name, story) in ACCIDENTS {
+        let run = runs.iter().find(|run| run.scenario == name)?;
+        if run.verdict != Verdict::Passed || !run.remarks.is_empty() {
+            return None;
+        }
+        let verdict = match done.demonstrations.get(name) {
+            Some(Demonstration { signature, sentence, .. }) => {
+                format!("  violation, as expected: {signature}\n{}", wrap("  ", sentence))
+            }
+            None => "  passed: no checker found a violation\n".to_owned(),
+        };
+        let _ = writeln!(text, "\n{}{verdict}  {folder}/{}", wrap("", story), run.page.as_ref()?);
+    }
+    let (name, _) = ACCIDENTS[0];
+    let _ = writeln!(text, "\nRead a scenario:    {program} show {name}");
+    let _ = writeln!(text, "Run all scenarios:  {program} run");
+    let _ = writeln!(text, "List the commands:  {program} --help");
+    Some(text)
+}
+
+/// Breaks prose into indented lines that fit the terminal.
+fn wrap(indent: &str, prose: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in prose.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < WIDTH => line.extend([" ", word]),
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n") + "\n"
+}

@@ -1,0 +1,139 @@
+//! Keeps an option that names an output file from destroying a file of the user's.
+//!
+//! Such an option may replace only what it could have written itself, and never what another
+//! argument names. The second rule alone would not do: a shell turns `--junit ci/*.scenario` into a
+//! command that has the first scenario only as its output.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use clap::ArgMatches;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Usage};
+
+/// An option that names an output file.
+struct Output {
+    /// The name of its field.
+    id: &'static str,
+    option: &'static str,
+    /// What it writes.
+    kind: &'static str,
+    /// Whether the beginning of a file is of that kind.
+    is_own: fn(&str) -> bool,
+}
+
+const JUNIT: &str = "junit";
+
+const OUTPUTS: [Output; 6] = [
+    Output {
+        id: JUNIT,
+        option: "--junit",
+        kind: "JUnit report",
+        is_own: |text| text.trim_start().starts_with('<') && text.contains("<testsuite"),
+    },
+    Output {
+        id: "csv",
+        option: "--csv",
+        kind: "table of detsim's figures",
+        is_own: |text| text.starts_with("scenario,variant,") || text.starts_with("members,load,"),
+    },
+    Output {
+        id: "trace",
+        option: "--trace",
+        kind: "trace",
+        is_own: |text| text.trim().is_empty() || text.trim_start().starts_with("0.000000000 "),
+    },
+    Output {
+        id: "bundle",
+        option: "--bundle",
+        kind: "bundle",
+        // The first two bytes of gzip, of which the second is not UTF-8.
+        is_own: |text| text.starts_with("\u{1f}\u{fffd}"),
+    },
+    Output {
+        id: "report_file",
+        option: "--out",
+        kind: "HTML report of detsim",
+        is_own: |text| text.starts_with("<!DOCTYPE html>") && text.contains("detsim"),
+    },
+    Output {
+        id: "scenario_file",
+        option: "--out",
+        kind: "shrunk scenario",
+        is_own: |text| text.contains("\n# Needs ") && text.contains("\n# Recorded by detsim"),
+    },
+];
+
+/// So many bytes of a file show its kind.
+const HEAD: u64 = 256 << 10;
+
+/// Fails if the command would overwrite a file that it must not. Otherwise it removes an old JUnit
+/// report, because the command can end before it writes one, and a CI server must not find the old.
+pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
+    if let Some((_, inner)) = matches.subcommand() {
+        return prepare(context, inner);
+    }
+    let file_of = |id| matches.try_get_one::<PathBuf>(id).ok().flatten();
+    for Output { id, option, kind, is_own } in OUTPUTS {
+        // A stream such as `/dev/stdout` has nothing to lose, even if it leads to a file.
+        let Some(file) = file_of(id).filter(|file| !is_stream(file)) else { continue };
+        let why = if other_arguments(context, matches, id).any(|other| is_same(file, &other)) {
+            "the command also uses that file for something else".to_owned()
+        } else if head(file).is_some_and(|text| !text.is_empty() && !is_own(&text)) {
+            format!("it exists, and is no {kind}")
+        } else {
+            continue;
+        };
+        let file = shown(file);
+        return Err(Usage(format!(
+            "{option} will not overwrite {file}: {why}. Name another file."
+        )));
+    }
+    if let Some(old) = file_of(JUNIT).filter(|file| file.is_file() && !file.is_symlink()) {
+        // If it cannot be replaced either, the command says so.
+        let _ = fs::remove_file(old);
+    }
+    Ok(())
+}
+
+fn is_stream(file: &Path) -> bool {
+    ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|stream| file.starts_with(stream))
+        || file.metadata().is_ok_and(|found| !found.is_file())
+}
+
+/// The files that the other arguments may name: by their paths, or as scenarios.
+fn other_arguments(
+    context: &Context,
+    matches: &ArgMatches,
+    own: &str,
+) -> impl Iterator<Item = PathBuf> {
+    // The values of a group of options are the names of its members.
+    let others = matches
+        .ids()
+        .filter(move |id| *id != own && matches.try_get_many::<clap::Id>(id.as_str()).is_err());
+    let values = others.flat_map(|id| matches.get_raw(id.as_str()).into_iter().flatten());
+    let library = context.library();
+    values.flat_map(move |value| {
+        let mut files = library.files_named(&value.to_string_lossy());
+        files.push(value.into());
+        files
+    })
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    match (one.metadata(), other.metadata()) {
+        (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
+        _ => one == other,
+    }
+}
+
+/// The beginning of a file; `None` if there is no such file. One that cannot be read is of no kind.
+fn head(file: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    match File::open(file).and_then(|opened| opened.take(HEAD).read_to_end(&mut bytes)) {
+        Ok(_) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) => file.exists().then(|| error.to_string()),
+    }
+}

@@ -1,0 +1,175 @@
+//! Keeps the command lines of earlier versions working. A command or an option that detsim no longer
+//! has is rewritten before it is parsed, and the user is told how it is written now.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Command};
+
+/// Each old command, and the words that replace it.
+const COMMANDS: [(&str, &str); 3] =
+    [("size", "bench --outages"), ("explain", "replay --explain"), ("diff", "replay --diff")];
+
+/// Each old option, and the words that replace it. `{}` stands for its value. After `=`, it stands
+/// for each of the values in a list. A word before the option limits the row to that command.
+const OPTIONS: &[(&str, &str)] = &[
+    ("--strict", "--fail-on caveats"),
+    ("--fail-on-remarks", "--fail-on remarks"),
+    ("--fail-on-findings", "--fail-on findings"),
+    ("--fail-on-warnings", "--fail-on warnings"),
+    ("--fail-on-warnings {}", "--fail-on {}"),
+    ("--allow-untested {}", "--accept untested={}"),
+    ("rehearse --allow {}", "--accept step={}"),
+    ("check --ignore-field {}", "--accept field={}"),
+    ("--accept-file {}", "--acknowledged {}"),
+    ("--rows", "--verbose"),
+    ("sweep --print", "--verbose"),
+    ("sweep --show {}", "--dry-run --seed {}"),
+    ("--cpus {}", "--cores {}"),
+    ("bisect --git {}", "{}"),
+    ("bisect --max-seeds {}", "--seeds 1..{}"),
+    ("enumerate --every {}", "--at every={}"),
+    ("enumerate --back {}", "--restart {}"),
+    ("rehearse --print", "--dry-run"),
+    ("rehearse --write-rate {}", "--load {}"),
+    ("rehearse --compacted-every {}", "--load compacted-every={}"),
+    ("--value-size {}", "--load size={}"),
+    ("--iops {}", "--disk iops={}"),
+    ("--bandwidth {}", "--disk bandwidth={}"),
+    ("--throttle {}", "--disk throttle={}"),
+    ("--requests-per-sync {}", "--disk requests-per-sync={}"),
+    ("bench --reads {}", "--load reads={}"),
+    ("bench --key-size {}", "--load key-size={}"),
+    ("bench --keys {}", "--load keys={}"),
+    ("bench --clients {}", "--load clients={}"),
+    ("bench --connections {}", "--load connections={}"),
+    ("bench --conns {}", "--load connections={}"),
+    ("bench --via {}", "--load via={}"),
+    ("bench --serializable", "--load serializable"),
+    ("bench --watchers {}", "--load watchers={}"),
+    ("bench --profile {}", "--load {}"),
+    ("bench --rate {}", "--load rate={}/s"),
+    ("bench --rounds {}", "--seeds 1..{}"),
+    ("bench --local-rtt {}", "--rtt local={}"),
+    ("bench --snapshot {}", "--preload {}"),
+    ("bench --observe {}", "--time {}"),
+    ("bench --absence {}", "--restart {}"),
+];
+
+const BRANCHES: &str = "`--branches` was removed. To crash a member at each of its disk \
+                        operations, use `detsim enumerate`.\n";
+
+/// Parses a command line, which begins with the program's name. Its old spellings are replaced in
+/// place, and `tell` gets a sentence for each.
+pub fn parse(
+    cli: &Command,
+    words: &mut Vec<OsString>,
+    mut tell: impl FnMut(String),
+) -> Result<ArgMatches, clap::Error> {
+    let mut replace =
+        |words: &mut Vec<OsString>, range: std::ops::Range<usize>, new: Vec<String>| {
+            let old = Vec::from_iter(words.splice(range, new.iter().map(OsString::from)));
+            let old = old.join(" ".as_ref());
+            tell(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
+        };
+    if let Some((_, new)) =
+        COMMANDS.iter().find(|(old, _)| words.get(1).is_some_and(|it| it == old))
+    {
+        replace(words, 1..2, filled(new, ""));
+    }
+    loop {
+        let error = match cli.clone().try_get_matches_from(&*words) {
+            Err(error) if error.kind() == ErrorKind::UnknownArgument => error,
+            parsed => return parsed,
+        };
+        let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else {
+            return Err(error);
+        };
+        if unknown == "--branches" {
+            return Err(clap::Error::raw(ErrorKind::UnknownArgument, BRANCHES));
+        }
+        let Some((range, new)) = replacement(words, unknown) else { return Err(error) };
+        replace(words, range, new);
+    }
+}
+
+/// Which words an old option takes up, and what replaces them.
+fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usize>, Vec<String>)> {
+    let text = |at: usize| words.get(at)?.to_str();
+    let at = (1..words.len())
+        .find(|at| text(*at).and_then(|it| it.split('=').next()) == Some(option))?;
+    let attached = text(at)?.split_once('=').map(|(_, value)| value);
+    OPTIONS.iter().find_map(|(old, new)| {
+        let old = old
+            .strip_prefix(&format!("{} ", text(1)?))
+            .filter(|rest| rest.starts_with("--"))
+            .unwrap_or(old);
+        match (old.strip_prefix(option)?, attached) {
+            ("", None) => Some((at..at + 1, filled(new, ""))),
+            (" {}", Some(value)) => Some((at..at + 1, filled(new, value))),
+            (" {}", None) => Some((at..at + 2, filled(new, text(at + 1)?))),
+            _ => None,
+        }
+    })
+}
+
+fn filled(template: &str, value: &str) -> Vec<String> {
+    let fill = |word: &str| match word.contains("={}") {
+        true => Vec::from_iter(value.split(',').map(|part| word.replace("{}", part))).join(","),
+        false => word.replace("{}", value),
+    };
+    template.split(' ').map(fill).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::Cli;
+
+    /// The command line as it is written now, and the number of notices.
+    fn check(old: &str) -> Result<(String, usize), String> {
+        let mut words = Vec::from_iter(format!("detsim {old}").split(' ').map(OsString::from));
+        let mut notices = 0;
+        parse(&Cli::command(), &mut words, |_| notices += 1).map_err(|error| error.to_string())?;
+        Ok((words[1..].join(" ".as_ref()).into_string().unwrap(), notices))
+    }
+
+    #[test]
+    fn old_command_lines_are_rewritten() {
+        for (old, new, notices) in [
+            ("--strict --rows", "--fail-on caveats --verbose", 2),
+            ("run x --allow-untested=a,b", "run x --accept untested=a,untested=b", 1),
+            ("sweep --fail-on-warnings x", "sweep --fail-on warnings x", 1),
+            ("sweep --fail-on-warnings=watch-gap", "sweep --fail-on watch-gap", 1),
+            ("sweep --show 7", "sweep --dry-run --seed 7", 1),
+            ("rehearse --print", "rehearse --dry-run", 1),
+            ("size --absence 5s", "bench --outages --restart 5s", 2),
+            ("explain x -o x.html", "replay --explain x -o x.html", 1),
+            ("diff x y", "replay --diff x y", 1),
+            ("bisect x --git ./a,b --failure-rate 5%", "bisect x ./a,b --failure-rate 5%", 1),
+            ("bench process --server a --rate 5", "bench process --server a --load rate=5/s", 1),
+            ("run --fail-on remarks", "run --fail-on remarks", 0),
+        ] {
+            assert_eq!(check(old), Ok((new.to_owned(), notices)));
+        }
+    }
+
+    #[test]
+    fn every_replacement_is_an_option_of_today() {
+        let cli = Cli::command();
+        for (_, new) in OPTIONS {
+            for flag in new.split(' ').filter_map(|word| word.strip_prefix("--")) {
+                let mut all = cli.get_subcommands().flat_map(Command::get_arguments);
+                assert!(all.any(|argument| argument.get_long() == Some(flag)), "{new}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_option_without_a_replacement_is_an_error() {
+        assert!(check("sweep --branches 50%").unwrap_err().contains("`detsim enumerate`"));
+        assert!(check("run --show 7").unwrap_err().contains("unexpected argument '--show'"));
+    }
+}

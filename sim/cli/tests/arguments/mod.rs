@@ -1,0 +1,123 @@
+//! Tests of old spellings, of wrong arguments, and of the files that options may overwrite.
+
+use std::fs;
+
+use super::{Workdir, text};
+
+const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
+
+fn workdir(name: &str) -> Workdir {
+    let workdir = Workdir::new(name);
+    workdir.write("good.scenario", GOOD);
+    workdir.write("bad.scenario", &GOOD.replace("value=v", "value=w"));
+    workdir
+}
+
+#[test]
+fn an_old_spelling_works_and_names_its_replacement() {
+    let workdir = workdir("renamed");
+    let notice = "`--strict` is now written `--fail-on caveats`";
+    workdir.write("idle", &format!("{GOOD}heal\n"));
+    workdir.check("run idle --seed 1 --strict", 6, &[notice]);
+    workdir.check("explain bad.scenario --seed 1", 0, &["`replay --explain`", "bad-1.html"]);
+    workdir.check("diff good.scenario bad.scenario --seed 1", 0, &["`replay --diff`"]);
+    let sized = "size --zones a=1 --watchers 0 --seeds 1..1";
+    workdir.check(sized, 0, &["`bench --outages`", "the leader is restarted"]);
+    let output = workdir.run(&["run", "good.scenario", "--seed=1", "--json", "--fail-on-remarks"]);
+    assert!(text(&output.stdout).starts_with('{'), "a notice is no part of the JSON");
+}
+
+#[test]
+fn an_output_overwrites_neither_an_input_nor_a_file_of_another_kind() {
+    let workdir = workdir("overwriting");
+    workdir.check("replay bad.scenario --seed 1 --bundle it.bundle --trace it.trace", 7, &[]);
+    workdir.check("replay bad.scenario --seed 1 --out it.html", 0, &[]);
+    workdir.check("shrink bad.scenario --out small.scenario", 0, &[]);
+    fs::create_dir(workdir.0.join("scenarios")).unwrap();
+    fs::copy(workdir.0.join("small.scenario"), workdir.0.join("scenarios/kept.scenario")).unwrap();
+    std::os::unix::fs::symlink("good.scenario", workdir.0.join("link.bundle")).unwrap();
+    for (line, file) in [
+        ("run good.scenario --junit ./good.scenario", "good.scenario"),
+        ("run --junit bad.scenario good.scenario", "bad.scenario"),
+        ("--junit good.scenario", "good.scenario"),
+        ("replay good.scenario --seed 1 --out good.scenario", "good.scenario"),
+        ("replay good.scenario --seed 1 --trace bad.scenario", "bad.scenario"),
+        ("replay bad.scenario --seed 1 --bundle link.bundle", "good.scenario"),
+        ("replay it.bundle --bundle it.bundle", "it.bundle"),
+        ("replay it.html --out it.html", "it.html"),
+        ("replay good.scenario --seed 1 --trace it.trace --junit it.trace", "it.trace"),
+        ("shrink small.scenario --out small.scenario", "small.scenario"),
+        ("shrink kept --out scenarios/kept.scenario", "scenarios/kept.scenario"),
+        ("shrink bad.scenario --out good.scenario", "good.scenario"),
+        ("bench --csv good.scenario", "good.scenario"),
+        ("bench process --server etcd=x --csv good.scenario", "good.scenario"),
+    ] {
+        let before = fs::read(workdir.0.join(file)).unwrap();
+        workdir.check(line, 2, &["will not overwrite"]);
+        assert_eq!(fs::read(workdir.0.join(file)).unwrap(), before, "{line}");
+    }
+}
+
+#[test]
+fn an_output_replaces_what_an_earlier_command_wrote() {
+    let workdir = workdir("replacing");
+    for line in [
+        "replay good.scenario --seed 1 --bundle it.bundle --trace it.trace --junit junit",
+        "replay good.scenario --seed 1 --out it.html",
+        "shrink bad.scenario --out small.scenario",
+        "bench --zones a=1 --time 1s --seeds 1..1 --csv it.csv",
+    ] {
+        workdir.check(line, 0, &[]);
+        workdir.check(line, 0, &[]);
+    }
+}
+
+#[test]
+fn a_wrong_argument_gets_an_error_that_says_what_to_write() {
+    let workdir = workdir("wrong-arguments");
+    for (line, advice) in [
+        ("replay --seed 12345", "replay swarm --seed 12345"),
+        ("run --seeds 5", "`1..5`"),
+        ("nightly --seeds many", "a count like `500`, or a range like `1..500`"),
+        ("run --fail-on remark", "remarks"),
+        ("run --accept scenario=x", "`untested=SCENARIO`"),
+        ("rehearse --accept step=disk-los", "`disk-loss`"),
+        ("bench --load read=10%", "reads"),
+        ("bench --outages good.scenario", "cannot be used with"),
+        ("sweep --branches 5%", "`detsim enumerate`"),
+    ] {
+        workdir.check(line, 2, &[advice]);
+    }
+}
+
+#[test]
+fn a_night_takes_a_range_of_seeds_and_a_benchmark_one_round_trip_for_all_zones() {
+    let workdir = workdir("ranges");
+    workdir.check("nightly good.scenario --seeds 3..5 -j 100000", 0, &["seeds 3..5", "at most"]);
+    workdir.check("bench --rtt 8ms,a-c=20ms --leader a --time 1s --seeds 1..1 --out out", 0, &[]);
+    let scenario = fs::read_to_string(workdir.0.join("out/load-200-leader-in-a.scenario")).unwrap();
+    for link in ["n1 | n2 latency=4ms", "n1 | n3 latency=10ms", "n2 | n3 latency=4ms"] {
+        assert!(scenario.contains(link), "{scenario}");
+    }
+}
+
+#[test]
+fn the_file_of_acknowledgements_takes_the_words_of_both_options() {
+    let workdir = workdir("criteria");
+    let collision = "bootstrap/token-collision-peer-hidden";
+    workdir.write("skipped", &format!("needs real-processes\n{GOOD}"));
+    workdir.check("run good.scenario skipped --seed 1", 6, &[]);
+    workdir.write("detsim-acknowledged.txt", "accept untested=skipped\nfail-on findings # why\n");
+    workdir.check("run good.scenario skipped --seed 1", 0, &[]);
+    for command in ["run --shrink 0s", "replay", "sweep --shrink 0s"] {
+        workdir.check(&format!("{command} {collision} --seed 1"), 1, &["--fail-on findings"]);
+    }
+}
+
+#[test]
+fn the_scenarios_that_test_detsim_itself_are_listed_on_request() {
+    let workdir = Workdir::new("list");
+    let listed = workdir.check("list", 0, &["partition/leader-isolated", "`--all`"]);
+    assert!(!listed.contains("planted/"), "{listed}");
+    workdir.check("list --all", 0, &["planted/", "exemptions/"]);
+}

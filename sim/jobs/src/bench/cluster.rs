@@ -1,0 +1,202 @@
+//! Describes a real cluster: its zones, links, disks, processors and data.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use detsim::language::value::{Value, show_duration, show_percent, show_size};
+use detsim_campaign::Usage;
+use detsim_campaign::paths::shown;
+
+use crate::disks::{Disk, usual_disks};
+
+/// A cluster. The default has three members in one data centre.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterOptions {
+    /// The name of each zone, and the number of its members.
+    pub zones: Vec<(String, usize)>,
+    /// Round-trip times, as `ping` shows them.
+    pub rtt: Vec<(Distance, Duration)>,
+    /// The zone of the clients. `None` means that they are next to every member.
+    pub client_zone: Option<String>,
+    /// The disk of each member.
+    pub disk: Disk,
+    /// Of 10,000 messages and syncs, so many take twice as long, and may double again.
+    pub tail: Option<u32>,
+    /// The number of cores of each host. It needs real servers.
+    pub cores: Option<u32>,
+    /// The data with which it begins.
+    pub preload: Option<Preload>,
+    /// Flags of etcd for each member, such as `snapshot-count=5000`.
+    pub flags: Vec<String>,
+}
+
+/// What a round-trip time is between.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Distance {
+    /// The hosts of one zone, and clients that have no zone.
+    Local,
+    /// Two zones, whose names are joined by a hyphen.
+    Pair(String),
+    /// All pairs of zones that have no time of their own. If there is one zone, its hosts.
+    Others,
+}
+
+/// The data with which a cluster begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Preload {
+    /// Generated keys of so many bytes.
+    Bytes(u64),
+    /// The content of this snapshot file.
+    Snapshot(PathBuf),
+}
+
+impl Preload {
+    fn statement(&self) -> Result<String, Usage> {
+        match self {
+            Preload::Bytes(bytes) => Ok(format!("preload {}", show_size(*bytes))),
+            Preload::Snapshot(file) if file.is_file() => {
+                Ok(format!("preload file={}", Value::Text(file.display().to_string())))
+            }
+            Preload::Snapshot(file) => Err(Usage(format!(
+                "--preload: expected a size like `100MB`, but there is no file {} either",
+                shown(file)
+            ))),
+        }
+    }
+}
+
+impl ClusterOptions {
+    fn rtt_of(&self, distance: &Distance) -> Option<Duration> {
+        self.rtt.iter().rfind(|(given, _)| given == distance).map(|(_, time)| *time)
+    }
+}
+
+/// A cluster as scenarios describe it.
+pub(super) struct Cluster {
+    /// Each zone's name and members.
+    pub zones: Vec<(String, Vec<String>)>,
+    /// Whether its zones are apart.
+    pub is_spread: bool,
+    /// Whether the leader may be better off in some of them.
+    pub is_unequal: bool,
+    /// The first lines of its scenarios, up to the `cluster` statement.
+    declaration: String,
+    /// The statements that then describe its hardware and data.
+    setup: Vec<String>,
+}
+
+impl Cluster {
+    /// Checks the options, and reads the files that they name.
+    pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
+        let usual = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1));
+        let mut numbers = 1..;
+        let mut zones = Vec::<(String, Vec<String>)>::new();
+        for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
+            if zones.iter().any(|(known, _)| known == zone) {
+                return Err(Usage(format!("--zones: there are two zones `{zone}`")));
+            }
+            let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
+            zones.push((zone.clone(), names.collect()));
+        }
+        let names = Vec::from_iter(zones.iter().flat_map(|it| &it.1).map(String::as_str));
+        let flags = options.flags.iter().map(|it| format!(" {}", it.trim_start_matches('-')));
+        let mut declaration = format!("cluster {}{}", names.join(" "), String::from_iter(flags));
+        let places = with_clients(&zones, options.client_zone.as_ref());
+        let within_only_zone = options.rtt_of(&Distance::Others).filter(|_| places.len() == 1);
+        if let Some(rtt) = options.rtt_of(&Distance::Local).or(within_only_zone) {
+            let latency = Value::Span(rtt * 2 / 5, rtt * 3 / 5);
+            declaration = format!("option latency={latency}\n{declaration}");
+        }
+        let mut setup = Vec::new();
+        let tail =
+            options.tail.map(|tail| format!(" tail={}", show_percent(tail))).unwrap_or_default();
+        if options.tail.is_some() && names.len() > 1 {
+            setup.push(format!("link all | all{tail} usual"));
+        }
+        let distances = distances(&places, options)?;
+        for &(pair, rtt) in &distances {
+            let [one, other] = pair.map(|place| places[place].1.join(" "));
+            setup.push(format!(
+                "link {one} | {other} latency={}{tail} usual",
+                show_duration(rtt / 2)
+            ));
+        }
+        if let Some((zone, _)) = places.get(zones.len())
+            && distances.iter().filter(|(pair, _)| pair.contains(&zones.len())).count()
+                < zones.len()
+        {
+            return Err(Usage(format!(
+                "--client-zone: `{zone}` has no members, so --rtt must give its distance to each zone"
+            )));
+        }
+        let is_spread = !distances.is_empty() && zones.len() > 1;
+        let is_symmetric = options.client_zone.is_none()
+            && distances.len() == zones.len() * (zones.len() - 1) / 2
+            && distances.iter().all(|(_, rtt)| *rtt == distances[0].1)
+            && zones.iter().all(|(_, members)| members.len() == zones[0].1.len());
+        setup.extend(usual_disks(options.disk.model(options.tail)?));
+        setup.extend(options.cores.map(|cores| format!("processor all cores={cores}")));
+        setup.extend(options.preload.as_ref().map(Preload::statement).transpose()?);
+        Ok(Cluster { zones, is_spread, is_unequal: is_spread && !is_symmetric, declaration, setup })
+    }
+
+    /// Whether it has a member of this name.
+    pub fn has(&self, member: &str) -> bool {
+        self.zones.iter().flat_map(|(_, names)| names).any(|name| name == member)
+    }
+
+    /// The number of members.
+    pub fn size(&self) -> usize {
+        self.zones.iter().map(|(_, names)| names.len()).sum()
+    }
+
+    /// The statements that start it, with further flags, each after a space.
+    pub fn statements(&self, flags: &str) -> Vec<String> {
+        let mut lines = vec![format!("{}{flags}", self.declaration)];
+        lines.extend(self.setup.iter().cloned());
+        lines.extend(["start all", "expect all ready within=10m"].map(str::to_owned));
+        lines
+    }
+}
+
+/// The zones, with `clients` among the hosts of theirs.
+fn with_clients(
+    zones: &[(String, Vec<String>)],
+    own: Option<&String>,
+) -> Vec<(String, Vec<String>)> {
+    let mut places = zones.to_vec();
+    match places.iter_mut().find(|(zone, _)| Some(zone) == own) {
+        Some((_, hosts)) => hosts.push("clients".to_owned()),
+        None => places.extend(own.map(|zone| (zone.clone(), vec!["clients".to_owned()]))),
+    }
+    places
+}
+
+/// For each round trip, the indices of its two zones and its time.
+fn distances(
+    zones: &[(String, Vec<String>)],
+    options: &ClusterOptions,
+) -> Result<Vec<([usize; 2], Duration)>, Usage> {
+    let find = |name: &str| zones.iter().position(|it| it.0 == name);
+    let mut distances = Vec::new();
+    for (distance, takes) in &options.rtt {
+        let Distance::Pair(pair) = distance else { continue };
+        // Zone names may contain hyphens.
+        let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
+        let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
+        let Some((one, other)) = best.filter(|(one, other)| one != other) else {
+            let hint = "for the time within a zone, write `local=`";
+            return Err(Usage(format!("--rtt: `{pair}` is no pair of zones like `a-b`; {hint}")));
+        };
+        let side =
+            |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));
+        distances.push(([side(one)?, side(other)?], *takes));
+    }
+    let Some(takes) = options.rtt_of(&Distance::Others) else { return Ok(distances) };
+    for [one, other] in (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other])) {
+        if !distances.iter().any(|(pair, _)| pair.contains(&one) && pair.contains(&other)) {
+            distances.push(([one, other], takes));
+        }
+    }
+    Ok(distances)
+}

@@ -1,0 +1,265 @@
+//! The loads that a benchmark runs without a scenario file.
+
+use std::time::Duration;
+
+use detsim::language::value::{Settings, Value, ValueType, show_duration};
+use detsim::run::Registry;
+use detsim_campaign::Usage;
+use detsim_campaign::library::Loaded;
+use detsim_record::words::counted;
+
+use super::cluster::{Cluster, ClusterOptions, Preload};
+use crate::settings::{self, ANY, Legal};
+
+/// A cluster and its load.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Setup {
+    /// A rate (`500/s`), a ramp (`1000/s..20000/s`) or the name of a load (`check-perf-s`,
+    /// `small`), and settings: those of `workload kv`, `connections=` and `watchers=`. The default
+    /// is 200/s.
+    pub load: Vec<String>,
+    /// The cluster.
+    pub cluster: ClusterOptions,
+    /// The zone of the leader. `None` means each in turn, if the zones are unequal.
+    pub leader: Option<String>,
+    /// For how long the load is measured. `None` means 10 s.
+    pub time: Option<Duration>,
+    /// For how long it runs before that. `None` means 2 s.
+    pub warm_up: Option<Duration>,
+}
+
+/// A load that has been read.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Load {
+    name: String,
+    /// A rate or a ramp.
+    rate: Value,
+    /// Whether it has the requests and the limits of `etcdctl check perf`.
+    is_check_perf: bool,
+    /// The size of its database.
+    megabytes: Option<u64>,
+    settings: Settings,
+}
+
+const SETTINGS: [Legal; 9] = [
+    ("reads", ValueType::Percent, ANY),
+    ("size", ValueType::Size, 0..=10 << 20),
+    ("key-size", ValueType::Size, 0..=10 << 20),
+    ("keys", ValueType::Count, 1..=u64::MAX),
+    ("clients", ValueType::Count, 1..=100_000),
+    ("via", ValueType::Text, ANY),
+    ("serializable", ValueType::Switch, ANY),
+    ("connections", ValueType::Count, 1..=1_000),
+    ("watchers", ValueType::Count, 0..=500),
+];
+
+/// Names and requests per second. Those with megabytes are the classes of etcd's hardware guide.
+const NAMED: [(&str, u64, Option<u64>); 7] = [
+    ("check-perf-s", 150, None),
+    ("check-perf-m", 1_000, None),
+    ("check-perf-l", 8_000, None),
+    ("check-perf-xl", 15_000, None),
+    ("small", 200, Some(100)),
+    ("medium", 1_000, Some(500)),
+    ("large", 10_000, Some(1_024)),
+];
+
+const RATES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
+
+fn rate(text: &str) -> Result<Value, Usage> {
+    let is_usable = |rate: &Value| match *rate {
+        Value::Ramp(from, to) => RATES.contains(&from) && RATES.contains(&to),
+        _ => matches!(rate, Value::Rate(it) if RATES.contains(it)),
+    };
+    ValueType::Ramp.read(text).filter(is_usable).ok_or_else(|| {
+        let rate = ValueType::Ramp.describe();
+        let names = NAMED.map(|it| it.0).join(", ");
+        Usage(format!(
+            "--load: expected {rate} (1/s to 1000000/s), or one of {names}; found `{text}`"
+        ))
+    })
+}
+
+/// A scenario, and the zone in which it places the leader.
+#[derive(Clone, Debug)]
+pub(super) struct Placed {
+    pub zone: Option<String>,
+    pub scenario: Loaded,
+}
+
+impl Load {
+    /// Reads the words of [`Setup::load`].
+    pub fn read(words: &[String]) -> Result<Load, Usage> {
+        let (name, settings) = settings::read("--load", words, &SETTINGS)?;
+        if let Some(name) = name.filter(|_| settings.has("clients")) {
+            let why = "`clients=` is a closed loop, which has no rate";
+            return Err(Usage(format!("--load: {why}; leave out `{name}`")));
+        }
+        let name = name.unwrap_or("200/s");
+        let named = NAMED.iter().find(|(known, ..)| *known == name);
+        Ok(Load {
+            name: name.to_owned(),
+            rate: named.map_or_else(|| rate(name), |&(_, rate, _)| Ok(Value::Rate(rate)))?,
+            is_check_perf: named.is_some_and(|(.., megabytes)| megabytes.is_none()),
+            megabytes: named.and_then(|(.., megabytes)| *megabytes),
+            settings,
+        })
+    }
+
+    /// Whether its requests come at one rate, whatever the cluster does.
+    pub fn is_steady(&self) -> bool {
+        matches!(self.rate, Value::Rate(_)) && !self.settings.has("clients")
+    }
+
+    /// Whether some requests are puts.
+    pub fn has_writes(&self) -> bool {
+        self.settings.number("reads") != Some(10_000)
+    }
+
+    /// What a reader must know about this load.
+    pub fn note(&self) -> Option<String> {
+        let note = "`check-perf-*` has the requests and the criteria of `etcdctl check perf`, but \
+                    not etcdctl's own limits: its rate limiter and its CPU can fail the real check \
+                    on a cluster that passes here.";
+        self.is_check_perf.then(|| note.to_owned())
+    }
+
+    /// The cluster that the options describe, or a running one if that has `endpoints`.
+    pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
+        if endpoints > 0 && (*options != ClusterOptions::default() || self.megabytes.is_some()) {
+            let why = "a running cluster has its own zones, disks, flags and data";
+            return Err(Usage(format!(
+                "--endpoints: {why}; give only a rate, a ramp or `check-perf-*`"
+            )));
+        }
+        let mut options = options.clone();
+        options.zones.extend((endpoints > 0).then(|| ("a".to_owned(), endpoints)));
+        options.preload = options.preload.or(self.megabytes.map(|it| Preload::Bytes(it << 20)));
+        let cluster = Cluster::of(&options)?;
+        let via = self.settings.text("via").unwrap_or("all");
+        if !cluster.has(via) && !["all", "leader", "follower"].contains(&via) {
+            let last = cluster.size();
+            return Err(Usage(format!(
+                "--load: expected `via=` with all, leader, follower, or n1 to n{last}; found `{via}`"
+            )));
+        }
+        if via == "follower" && (cluster.size() == 1 || cluster.is_unequal) {
+            let why =
+                "`via=follower` needs followers that are all alike: name a member, such as n1";
+            return Err(Usage(format!("--load: {why}")));
+        }
+        Ok(cluster)
+    }
+
+    /// The `option` statements of its clients.
+    pub fn options(&self) -> impl Iterator<Item = String> {
+        let connections = self.settings.number("connections");
+        // The clients of etcd's `benchmark` do not give up.
+        let patience = self.settings.has("clients").then(|| "option client-timeout=1m".to_owned());
+        connections.map(|count| format!("option connections={count}")).into_iter().chain(patience)
+    }
+
+    /// The statements that start the load. It has so many `watchers` unless it says otherwise.
+    pub fn workloads(&self, watchers: u64) -> Vec<String> {
+        let mut requests = match self.settings.number("clients") {
+            Some(clients) => format!("workload kv clients={clients}"),
+            None => format!("workload kv rate={}", self.rate),
+        };
+        // Every put of `etcdctl check perf` has a new key.
+        let defaults = match self.is_check_perf {
+            true => ["0%", "1000000000", "256", "1KB"],
+            false => ["50%", "1000", "16", "256"],
+        };
+        for (name, default) in ["reads", "keys", "key-size", "size"].into_iter().zip(defaults) {
+            let value = self.settings.get(name).map_or(default.to_owned(), Value::to_string);
+            requests += &format!(" {name}={value}");
+        }
+        requests.extend(self.settings.text("via").map(|member| format!(" via={member}")));
+        requests.extend(self.settings.has("serializable").then_some(" serializable"));
+        let watchers = self.settings.number("watchers").unwrap_or(watchers);
+        let manner = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
+        let watch = format!("workload watch writers=1 watchers={watchers} {manner}");
+        [requests].into_iter().chain((watchers > 0).then_some(watch)).collect()
+    }
+
+    /// The statements that hold a steady load to its limits.
+    fn expectations(&self) -> Vec<String> {
+        let Value::Rate(rate) = self.rate else { return Vec::new() };
+        let mut lines = Vec::new();
+        if self.is_steady() {
+            lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));
+        }
+        if self.is_check_perf {
+            let limits = ["errors all < 0%", "max put < 500ms", "stddev put < 100ms"];
+            lines.extend(limits.map(|limit| format!("expect {limit}")));
+        } else if self.has_writes() {
+            lines.push("expect errors write < 1%".to_owned());
+        }
+        lines
+    }
+}
+
+impl Setup {
+    /// The scenarios that measure the load: one for each zone in which the leader is tried.
+    pub(super) fn scenarios(
+        &self,
+        endpoints: usize,
+        registry: Registry,
+    ) -> Result<Vec<Placed>, Usage> {
+        let load = Load::read(&self.load)?;
+        let cluster = load.cluster(&self.cluster, endpoints)?;
+        let is_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
+        let zones = match &self.leader {
+            Some(name) => {
+                let zone = cluster.zones.iter().find(|zone| zone.0 == *name);
+                vec![Some(
+                    zone.ok_or_else(|| Usage(format!("--leader: there is no zone `{name}`")))?,
+                )]
+            }
+            None if cluster.is_unequal || cluster.is_spread && is_member => {
+                cluster.zones.iter().map(Some).collect()
+            }
+            None => vec![None],
+        };
+        let name = match load.settings.number("clients") {
+            Some(clients) => format!("load of {}", counted(clients as usize, "clients")),
+            None => format!("load {}", load.name),
+        };
+        let placed = |zone: Option<&(String, Vec<String>)>| {
+            let mut lines = Vec::from_iter(load.options());
+            lines.extend(cluster.statements(""));
+            lines.extend(zone.map(|(_, members)| {
+                format!("move-leader {0}; expect any\nexpect leader in {0}", members[0])
+            }));
+            lines.extend(load.workloads(0));
+            let warm_up = show_duration(self.warm_up.unwrap_or(Duration::from_secs(2)));
+            let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
+            lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
+            lines.extend(load.expectations());
+            let scenario = Loaded::read(&name, &lines.join("\n"), registry)?;
+            Ok(Placed { zone: zone.map(|zone| zone.0.clone()), scenario })
+        };
+        zones.into_iter().map(placed).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_named_load_is_a_scenario_with_its_limits_or_its_database() {
+        for (name, _, megabytes) in NAMED {
+            let options = Setup { load: vec![name.to_owned()], ..Setup::default() };
+            let text =
+                options.scenarios(0, Registry::BUILT_IN).expect("it is legal")[0].scenario.text();
+            assert_eq!(text.contains("preload"), megabytes.is_some(), "{text}");
+            assert_eq!(text.contains("expect stddev"), megabytes.is_none(), "{text}");
+            assert_eq!(
+                options.scenarios(3, Registry::BUILT_IN).is_ok(),
+                megabytes.is_none(),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The jobs that measure a cluster, and what they have in common. [`bench()`] runs scenarios or a
+//! load, [`outages()`] compares election timeouts under faults, and [`servers()`] compares real
+//! servers under full load.
+
+mod cluster;
+mod cost;
+mod load;
+mod outages;
+mod promtool;
+mod ramp;
+mod scenarios;
+mod servers;
+mod variant;
+
+use std::collections::BTreeMap;
+
+use detsim::capability::Capability;
+use detsim::fault::{DiskModel, Throttling};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Statement};
+use detsim::measure::benchmark::Subject;
+use detsim::workload::KV;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::job::remarks_on_setup;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_record::words::counted;
+use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
+use detsim_results::run_summary::RunSummary;
+
+pub use self::cluster::{ClusterOptions, Distance, Preload};
+pub use self::load::Setup;
+pub use self::outages::{OutageOptions, outages};
+pub use self::scenarios::{Options, bench};
+pub use self::servers::{ServerOptions, servers};
+
+/// The result of a measurement.
+pub struct Measured<R> {
+    /// The figures.
+    pub report: R,
+    /// The same in three formats.
+    pub rendered: Rendered,
+    /// A test case for each run, and for each verdict about the figures.
+    pub cases: Vec<RunSummary>,
+    /// The exit code of the worst case, and the directory.
+    pub conclusion: Conclusion,
+}
+
+/// The figures of a measurement as texts.
+#[derive(Debug)]
+pub struct Rendered {
+    /// For a terminal.
+    pub text: String,
+    /// As `figures.json` has them.
+    pub json: String,
+    /// With a row for each run.
+    pub csv: String,
+}
+
+/// Writes the HTML report and the figures, and ends the campaign.
+fn conclude<R>(
+    campaign: &Campaign,
+    report: R,
+    page: String,
+    rendered: Rendered,
+    cases: Vec<RunSummary>,
+) -> Measured<R> {
+    let folder = &campaign.folder;
+    folder.note(folder.put("index.html", page));
+    folder.note(folder.put("figures.json", &rendered.json));
+    let worst = cases.iter().map(|case| case.verdict).max();
+    let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));
+    Measured { report, rendered, cases, conclusion }
+}
+
+/// Figures may be kept as a baseline, so they must say themselves that runs are missing.
+fn note_interrupt(subjects: &mut [Subject]) {
+    for subject in subjects.iter_mut().filter(|_| interrupt::is_requested()) {
+        subject.note("The measurement was interrupted, so some runs are missing.".to_owned());
+    }
+}
+
+/// The summary of a run that is there to measure. It is no shortfall if it checks nothing.
+fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSummary {
+    let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };
+    if record.policy.checkers.is_empty() && record.verdict.is_green() {
+        summary.remarks.clone_from(&record.execution.omissions);
+        summary.remarks.extend(remarks_on_setup(scenario, choice, record));
+    }
+    summary
+}
+
+/// Begins a campaign. Runs in real time would disturb each other, so by default they take turns.
+fn open<'a>(
+    context: &Context,
+    gate: Gate,
+    mut choices: impl Iterator<Item = &'a Choice>,
+) -> Result<Campaign, Usage> {
+    let threads = context.threads.or((!choices.all(Choice::is_deterministic)).then_some(1));
+    Campaign::open(&Context { threads, ..context.clone() }, "bench", gate)
+}
+
+/// A subject without runs, which says whose figures it will have and what they are good for.
+fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
+    let servers = choice.environment().map_or(&[][..], |it| &it.servers);
+    let name = |server: &detsim_record::ServerBinary| match server.version.starts_with(&server.name)
+    {
+        true => server.version.clone(),
+        false => format!("{} {}", server.name, server.version),
+    };
+    let names: Vec<String> = servers.iter().map(name).collect();
+    let server = if names.is_empty() { "detcd".to_owned() } else { names.join(" and ") };
+    let notes = [
+        (
+            servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd"),
+            "These figures are detcd's, and do not predict how etcd behaves on a disk. To measure \
+             etcd, add `--server etcd=3.7`.",
+        ),
+        (
+            !choice.kind().has(Capability::Cores) && choice.is_deterministic(),
+            "Computing takes no time in this world, so processors never saturate.",
+        ),
+    ];
+    Subject {
+        scenario: scenario.to_owned(),
+        variant: variant.to_owned(),
+        server,
+        world: choice.kind().name.to_owned(),
+        notes: notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect(),
+        ..Subject::default()
+    }
+}
+
+/// Says what a script's figures rest on: how its disks throttle, and whether it is a closed loop.
+fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
+    let mut disk = DiskModel::default();
+    for (_, statement) in script.statements() {
+        match statement {
+            Statement::Do(Action::UsualDisk(_, model)) => disk = model.over(&disk),
+            Statement::Workload(named) if named.kind == KV && named.settings.has("clients") => {
+                subject.is_closed_loop = true;
+                let note = "A closed loop hides stalls: its clients send nothing while they wait, \
+                            so its percentiles are too low. To see stalls, give a rate with --load.";
+                subject.note(note.to_owned());
+            }
+            _ => {}
+        }
+    }
+    let how = match disk.throttle.unwrap_or_default() {
+        _ if disk.iops.or(disk.bandwidth).is_none() => return,
+        _ if !choice.is_deterministic() => {
+            return subject.note("Linux's blk-throttle has limited the disks.".to_owned());
+        }
+        Throttling::Smooth => "smoothly, like cloud volumes",
+        Throttling::BlkThrottle => "in slices of 100 ms, like Linux's blk-throttle",
+    };
+    let requests = counted(disk.sync_requests() as usize, "requests");
+    let cost = disk.iops.map(|_| format!(", and a sync to take {requests} (`requests-per-sync=`)"));
+    subject.note(format!(
+        "Disks are assumed to throttle {how} (`throttle=`){}.",
+        cost.unwrap_or_default()
+    ));
+}
+
+/// The error that clients got most often, if more than one in a hundred requests got it.
+fn usual_error(history: &History) -> Option<&str> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for operation in history.operations.iter().filter(|it| !history.load.retried.contains(&it.id)) {
+        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome {
+            *counts.entry(error).or_default() +=
+                usize::from(!matches!(operation.call, Call::Http { .. }));
+        }
+    }
+    let usual = counts.into_iter().max_by_key(|it| it.1);
+    usual.filter(|it| 100 * it.1 > history.operations.len()).map(|it| it.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_campaign::job::simulate;
+
+    use super::*;
+
+    #[test]
+    fn a_measurement_need_check_nothing_but_says_that_files_have_changed() {
+        let text = "# Files read: 1 sha256=aa\ncluster n1\nstart all\n";
+        let scenario = Loaded::read("plan", text, Context::default().registry).unwrap();
+        let mut record = simulate(&scenario, 1);
+        assert!(record.is_vacuous);
+        record.evidence.files = Some("1 sha256=bb".to_owned());
+        let remarks = summary_of(&scenario, &Choice::default(), &record).remarks;
+        assert!(matches!(&remarks[..], [only] if only.contains("other files")), "{remarks:?}");
+    }
+}

@@ -1,0 +1,345 @@
+//! Measures a cluster's request latency and its write outage after faults, over many
+//! seeds, and recommends an election timeout if the evidence bears that.
+
+use std::time::Duration;
+
+use detsim::language::ast::{Action, StartAction, Statement, Target};
+use detsim::language::value::show_duration;
+use detsim::measure::benchmark::Run;
+use detsim::run::measure::measurement;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Context, Series, Usage, interrupt};
+use detsim_record::Verdict;
+use detsim_reports::measured::bench::csv;
+use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use super::cluster::{Cluster, ClusterOptions};
+use super::load::Load;
+use super::{
+    Measured, Rendered, conclude, note_assumptions, note_interrupt, open, subject, summary_of,
+};
+use crate::cases::own_case;
+
+/// For how long a run without a fault is measured.
+const FAULT_FREE: Duration = Duration::from_secs(20);
+/// So many such runs are added at a time, whatever the number of cores.
+const BATCH: u64 = 10;
+/// Real servers are observed for no longer than this, unless the user asks for it.
+const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
+
+/// So many clients watch keys, unless the load says otherwise.
+const WATCHERS: u64 = 10;
+
+/// What to measure under faults.
+#[derive(Clone, Debug, Default)]
+pub struct OutageOptions {
+    /// A steady load with some writes, as in [`Setup::load`](super::Setup::load).
+    pub load: Vec<String>,
+    /// The cluster.
+    pub cluster: ClusterOptions,
+    /// The election timeouts to compare. If there is none, etcd's default is measured.
+    pub election_timeouts: Vec<Duration>,
+    /// The heartbeat intervals to compare. If there is none, it is a tenth of the election timeout.
+    pub heartbeat_intervals: Vec<Duration>,
+    /// A setting is recommended only if it is shown to have less than one spurious election in this
+    /// time. `None` means an hour, if there are several settings.
+    pub tolerate: Option<Duration>,
+    /// For how long a setting is observed to show that. `None` means three times as long, which is
+    /// the least that can show it, but at most 10 minutes with real servers.
+    pub observe: Option<Duration>,
+    /// How long a member is down before it rejoins. `None` means 30 s.
+    pub absence: Option<Duration>,
+    /// The seeds of each fault. `None` means 1..50, or 1..6 with real servers.
+    pub seeds: Option<Seeds>,
+}
+
+/// What the options ask for.
+struct Plan<'a> {
+    context: &'a Context,
+    options: &'a OutageOptions,
+    load: Load,
+    cluster: Cluster,
+}
+
+impl<'a> Plan<'a> {
+    fn of(context: &'a Context, options: &'a OutageOptions) -> Result<Plan<'a>, Usage> {
+        let load = Load::read(&options.load)?;
+        if !load.is_steady() || !load.has_writes() {
+            return Err(Usage("--load: --outages needs a steady rate, with some writes".into()));
+        }
+        Ok(Plan { context, options, cluster: load.cluster(&options.cluster, 0)?, load })
+    }
+
+    /// The faults with their scripts. With several zones each one fails, even a zone that holds the
+    /// majority: a permanent outage is worth reporting.
+    fn faults(&self) -> Vec<(Fault, Vec<Statement>)> {
+        let all = self.cluster.size();
+        let zones = &self.cluster.zones;
+        // Settings are ranked by the first.
+        let of_members = [
+            ("the leader is killed", Action::Kill(vec![Target::Leader])),
+            ("the leader's host loses power", Action::PowerLoss(vec![Target::Leader])),
+            ("the leader is restarted", Action::Restart(StartAction::plain(vec![Target::Leader]))),
+            ("a follower is killed", Action::Kill(vec![Target::Follower])),
+        ];
+        let fault = |description, kind| Fault { description, kind };
+        let mut faults = Vec::new();
+        for (what, action) in of_members {
+            // A cluster of fewer than three members survives only a restart.
+            if all > 2 || matches!(action, Action::Restart(_)) {
+                faults.push((fault(what.into(), FaultKind::Member), vec![Statement::Do(action)]));
+            }
+        }
+        for (zone, names) in zones.iter().filter(|_| zones.len() > 1) {
+            let hosts = names.iter().cloned().map(Target::Name).collect();
+            let script = vec![Statement::Do(Action::PowerLoss(hosts))];
+            faults.push((fault(format!("zone {zone} loses power"), FaultKind::Zone), script));
+        }
+        if all > 2 {
+            let absence = self.options.absence.unwrap_or(Duration::from_secs(30));
+            let away = show_duration(absence);
+            let description = format!("a follower that was down for {away}");
+            let script = vec![
+                Statement::Do(Action::Kill(vec![Target::Follower])),
+                Statement::Run(absence),
+                Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))),
+            ];
+            faults.push((fault(description, FaultKind::Absence), script));
+        }
+        faults
+    }
+
+    /// All combinations of election timeout and heartbeat interval that etcd accepts.
+    fn settings(&self) -> Result<Vec<Setting>, Usage> {
+        let OutageOptions { election_timeouts, heartbeat_intervals, .. } = self.options;
+        let default = election_timeouts.is_empty().then_some(Duration::from_secs(1));
+        let mut settings = Vec::new();
+        for election in election_timeouts.iter().copied().chain(default) {
+            let usual = [(election / 10).max(Duration::from_millis(1))];
+            let heartbeats = match heartbeat_intervals.is_empty() {
+                true => &usual[..],
+                false => heartbeat_intervals,
+            };
+            let legal = heartbeats.iter().copied().filter(|it| election >= *it * 5);
+            settings.extend(legal.map(|heartbeat| Setting { election, heartbeat }));
+        }
+        match settings.is_empty() {
+            true => Err(Usage(
+                "--election-timeout: etcd requires at least five times --heartbeat-interval"
+                    .to_owned(),
+            )),
+            false => Ok(settings),
+        }
+    }
+
+    /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat
+    /// interval.
+    fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> Result<Loaded, Usage> {
+        let Setting { election, heartbeat } = setting;
+        let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
+        let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
+        let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
+        // A client that failed over would hide which member has stalled, and one that gave up would
+        // hide how slow the cluster is.
+        let mut lines = vec!["option no-failover client-timeout=1m".to_owned()];
+        lines.extend(self.load.options());
+        lines.extend(self.cluster.statements(&flags));
+        lines.extend(self.load.workloads(WATCHERS));
+        lines.push("warm-up 2s".to_owned());
+        let mut after = FAULT_FREE;
+        if !fault.is_empty() {
+            lines.push(format!("wait {}", show_duration(offset)));
+            lines.extend(fault.iter().map(Statement::to_string));
+            after = election * 6 + Duration::from_secs(2);
+        }
+        lines.push(format!("run {}\nsettle", show_duration(after)));
+        Loaded::read("size", &lines.join("\n"), self.context.registry)
+    }
+}
+
+/// The runs so far.
+struct Experiment<'a> {
+    plan: Plan<'a>,
+    choice: Choice,
+    campaign: Campaign,
+    /// For each of the report's faults.
+    scripts: Vec<Vec<Statement>>,
+    report: Report,
+    summaries: Vec<RunSummary>,
+}
+
+impl Experiment<'_> {
+    /// Runs cases with each seed. A case is a setting and a fault, if any, by their indices.
+    fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
+        let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
+        let settings = report.settings.clone();
+        let faults = report.faults.clone();
+        let work = |&(setting, fault): &(usize, Option<usize>), seed: u64| {
+            // With one seed for all faults, their runs would be identical up to the fault.
+            let seed = seed
+                .wrapping_mul(scripts.len() as u64 + 1)
+                .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
+            let scenario =
+                plan.scenario(settings[setting], fault.map_or(&[], |it| &scripts[it]), seed);
+            let scenario = scenario.expect("a seed changes only a duration");
+            let record = run_in(choice, &scenario, seed);
+            let measured = match fault {
+                Some(fault) => (
+                    Run { seed, figures: faults[fault].figures(&record), ..Run::default() },
+                    Vec::new(),
+                ),
+                None => {
+                    let measured = measurement(&record.history);
+                    let mut run = Run::of(seed, &measured);
+                    run.figures.extend(sizing::fault_free_figures(&record, FAULT_FREE));
+                    (run, measured.requests)
+                }
+            };
+            let summary = summary_of(&scenario, choice, &record);
+            // No file holds this scenario, so only the whole command repeats the run.
+            (RunSummary { command: plan.context.command_line.clone(), ..summary }, measured)
+        };
+        let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
+        campaign.run(&series, None, work, |&(setting, _), (summary, (run, requests))| {
+            match summary.verdict {
+                Verdict::Passed | Verdict::Accepted => report.subjects[setting].add(run, &requests),
+                _ => report.subjects[setting]
+                    .note(format!("A run measured nothing: {}", summary.explanation)),
+            }
+            summaries.push_mut(summary).verdict
+        });
+    }
+
+    /// Observes the settings without faults, those with short outages first, until one is shown to
+    /// have few enough elections. Stopping as soon as one looks good would bias the test.
+    fn observe(&mut self, seeds: Seeds, time: Duration) {
+        let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
+        for setting in self.report.candidates() {
+            for done in (seeds.count().unwrap_or(runs)..runs).step_by(BATCH as usize) {
+                if interrupt::is_requested() || self.report.is_stable(setting) == Some(false) {
+                    break;
+                }
+                let [first, last] =
+                    [done, runs.min(done + BATCH) - 1].map(|it| seeds.first.saturating_add(it));
+                self.run(&[(setting, None)], Seeds { first, last: Some(last) });
+            }
+            if self.report.is_stable(setting) == Some(true) {
+                return;
+            }
+        }
+    }
+}
+
+/// Measures the outages, and writes the reports.
+///
+/// # Errors
+///
+/// If the options do not describe a cluster that etcd accepts, or its world is not available.
+pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Report>, Usage> {
+    let plan = Plan::of(context, options)?;
+    let settings = plan.settings()?;
+    let choice = Choice::new(context)?;
+    let has_servers = !choice.servers().is_empty();
+    let seeds = options.seeds.unwrap_or(Seeds::up_to(if has_servers { 6 } else { 50 }));
+    let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
+    settings.iter().try_for_each(|setting| plan.scenario(*setting, &scripts[0], 0).map(drop))?;
+    let campaign = open(context, Gate::of(&context.criteria, None)?, [&choice].into_iter())?;
+    let of_setting = |setting| {
+        [None].into_iter().chain((0..scripts.len()).map(Some)).map(move |it| (setting, it))
+    };
+    let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
+    let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
+    let mut subjects =
+        Vec::from_iter(settings.iter().map(|it| subject("size", &it.describe(), &choice)));
+    note_assumptions(&mut subjects[0], &plan.scenario(settings[0], &[], 0)?.script, &choice);
+    let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
+    let mut experiment =
+        Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
+    experiment.run(&cases, seeds);
+    if let Some(tolerated) = tolerated {
+        let most = if has_servers { OBSERVED_WITH_SERVERS } else { Duration::MAX };
+        experiment.observe(seeds, options.observe.unwrap_or(tolerated.saturating_mul(3).min(most)));
+    }
+    let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
+    campaign.gate.judge(&mut summaries, &choice);
+    note_interrupt(&mut report.subjects);
+    report.tally = Tally::of(&summaries);
+    for subject in report.subjects.iter().filter(|subject| subject.shortfall().is_some()) {
+        let why = "The cluster does not keep up with the load.".to_owned();
+        summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
+    }
+    let page = report.page(&context.command_line);
+    let rendered =
+        Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
+    Ok(conclude(&campaign, report, page, rendered, summaries))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Distance, Preload};
+    use super::*;
+    use crate::disks::Disk;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn cluster(zones: &[(&str, usize)], rtt: &[(&str, u64)]) -> ClusterOptions {
+        let zones = zones.iter().map(|&(name, members)| (name.to_owned(), members));
+        let rtt = rtt.iter().map(|&(pair, time)| (Distance::Pair(pair.to_owned()), ms(time)));
+        ClusterOptions { zones: zones.collect(), rtt: rtt.collect(), ..ClusterOptions::default() }
+    }
+
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn every_scenario_is_legal_and_each_zone_fails() {
+        let slow = Disk { sync: Some((ms(1), ms(8))), ..Disk::default() };
+        let hyphens = [("us", 1), ("us-east", 1), ("us-west", 1)];
+        let limited = ClusterOptions {
+            disk: Disk { sync: None, settings: words("iops=500 bandwidth=20MB") },
+            cores: Some(2),
+            preload: Some(Preload::Bytes(1 << 30)),
+            flags: words("--snapshot-count=9"),
+            ..ClusterOptions::default()
+        };
+        let tail = Some(500);
+        for (load, cluster, faults) in [
+            ("", ClusterOptions::default(), 8),
+            ("small reads=10% size=1KB", ClusterOptions::default(), 8),
+            ("", cluster(&[("a", 2), ("b", 2), ("c", 1)], &[("a-b", 2), ("a-c", 12)]), 8),
+            ("", ClusterOptions { disk: slow, tail, ..cluster(&[("a", 2), ("b", 1)], &[]) }, 7),
+            ("", cluster(&hyphens, &[("us-east-us-west", 60), ("us-us-east", 2)]), 8),
+            ("watchers=0", ClusterOptions { tail, ..cluster(&[("a", 1)], &[]) }, 1),
+            ("", limited, 8),
+        ] {
+            let context = Context::default();
+            let options = OutageOptions { load: words(load), cluster, ..OutageOptions::default() };
+            let plan = Plan::of(&context, &options).expect("it is legal");
+            assert_eq!(plan.faults().len(), faults, "{options:?}");
+            for (_, fault) in plan.faults() {
+                plan.scenario(plan.settings().expect("etcd takes it")[0], &fault, 3).unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn settings_that_etcd_refuses_and_unknown_zones_are_not_measured() {
+        let count = |heartbeat_intervals, cluster| {
+            let options = OutageOptions { heartbeat_intervals, cluster, ..Default::default() };
+            Plan::of(&Context::default(), &options)?.settings().map(|settings| settings.len())
+        };
+        assert!(count(vec![ms(300)], ClusterOptions::default()).is_err());
+        assert_eq!(count(vec![ms(50), ms(300)], ClusterOptions::default()), Ok(1));
+        let refused = count(Vec::new(), cluster(&[], &[("a-x", 2)])).unwrap_err();
+        assert_eq!(refused.0, "--rtt: there is no zone `x`");
+    }
+}

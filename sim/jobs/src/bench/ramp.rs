@@ -1,0 +1,154 @@
+//! Follows a ramp with constant loads, until they enclose the saturation point.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use detsim::language::Script;
+use detsim::language::ast::{Action, Line, Named, Statement};
+use detsim::language::value::Value;
+use detsim::measure::benchmark::Run;
+use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
+use detsim::run::measure::{backlog, idle_latency, measurement, period};
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Choice;
+use detsim_record::{Ending, RunRecord, Verdict};
+use detsim_results::run_summary::RunSummary;
+
+use super::usual_error;
+
+/// A constant load begins this long after the faults that precede it, so that elections are over.
+const RECOVERY: Duration = Duration::from_secs(10);
+/// Parts of the errors that too high a rate can cause.
+const OF_OVERLOAD: [&str; 4] = ["deadline exceeded", "timed out", "too many requests", "leader"];
+
+/// The first ramp of a script.
+pub(super) struct Ramp {
+    /// What precedes the ramp's `run`, without its workload, its warm-up and its scheduled faults.
+    setup: Loaded,
+    workload: Named,
+    rates: RangeInclusive<u64>,
+    warm_up: Duration,
+    time: Duration,
+}
+
+fn line(statement: Statement) -> Line {
+    Line { statement: Some(statement), ..Line::default() }
+}
+
+impl Ramp {
+    /// `None` if the scenario has no ramp, or only in a `repeat`.
+    pub fn of(scenario: &Loaded) -> Option<Ramp> {
+        let mut lines = Vec::new();
+        let mut scheduled = Vec::new();
+        let mut ramp = None;
+        let mut warm_up = Duration::ZERO;
+        for next in &scenario.script.lines {
+            match (&next.statement, &ramp) {
+                (Some(Statement::Workload(named)), None) => match named.settings.get("rate") {
+                    Some(&Value::Ramp(from, to)) => ramp = Some((named, from.max(1), to.max(1))),
+                    _ => lines.push(next.clone()),
+                },
+                (Some(Statement::WarmUp(time)), Some(_)) => warm_up += *time,
+                (Some(Statement::At(..) | Statement::Nemesis(_)), _) => {
+                    scheduled.push(lines.len());
+                    lines.push(next.clone());
+                }
+                (Some(Statement::Run(_)), None) => {
+                    scheduled.clear();
+                    lines.push(next.clone());
+                }
+                (&Some(Statement::Run(time)), &Some((workload, from, to))) => {
+                    scheduled.iter().for_each(|index| lines[*index] = Line::default());
+                    let ramp = Ramp {
+                        setup: scenario.with_script(Script { lines }),
+                        workload: workload.clone(),
+                        rates: from.min(to)..=from.max(to),
+                        warm_up,
+                        time,
+                    };
+                    return scenario
+                        .registry
+                        .parse("", &ramp.constant(from, time).to_string())
+                        .is_ok()
+                        .then_some(ramp);
+                }
+                _ => lines.push(next.clone()),
+            }
+        }
+        None
+    }
+
+    fn constant(&self, rate: u64, time: Duration) -> Script {
+        let mut script = self.setup.script.clone();
+        let statements = self.setup.script.statements().map(|(_, statement)| statement);
+        let started = statements
+            .skip_while(|statement| !matches!(statement, Statement::Do(Action::Start(_))));
+        if started.skip(1).any(|statement| matches!(statement, Statement::Do(_))) {
+            script.lines.push(line(Statement::Wait(RECOVERY)));
+        }
+        let mut workload = self.workload.clone();
+        workload.settings.0.retain(|(name, _)| name != "rate");
+        workload.settings.0.push(("rate".to_owned(), Value::Rate(rate)));
+        script.lines.extend(
+            [Statement::Workload(workload), Statement::WarmUp(self.warm_up), Statement::Run(time)]
+                .map(line),
+        );
+        script
+    }
+
+    /// A load that was cut short for its memory still counts if it has run for the `least` time.
+    fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, (Verdict, String)> {
+        let measured = period(&record.history, record.history.ended);
+        let is_long_enough = record.verdict == Verdict::Undecided
+            && matches!(record.execution.ending, Ending::CutShort(_))
+            && measured.end.since(measured.start) >= least;
+        match usual_error(&record.history) {
+            _ if !record.verdict.is_green() && !is_long_enough => {
+                Err((record.verdict, RunSummary::of(record).explanation))
+            }
+            Some(error) if !OF_OVERLOAD.iter().any(|part| error.contains(part)) => {
+                Err((Verdict::Undecided, format!("requests fail with `{error}`.")))
+            }
+            _ => Ok(backlog(&record.history, self.warm_up)),
+        }
+    }
+
+    /// Adds the saturation point to the figures of the ramp's run.
+    ///
+    /// # Errors
+    ///
+    /// The verdict of a constant load that has failed for another reason, and a sentence on it.
+    pub fn confirm(
+        &self,
+        choice: &Choice,
+        ramp: &RunRecord,
+        run: &mut Run,
+    ) -> Result<(), (Verdict, String)> {
+        let least = trial_time(idle_latency(&ramp.history, self.warm_up));
+        let guess = saturation::guess(&run.ramp);
+        let found = saturation::search(self.rates.clone(), guess, |rate| {
+            let unknown =
+                |why| format!("The saturation point is unknown. At a constant {rate}/s: {why}");
+            let mut last = None;
+            let grows = keeps_growing(least, |time| {
+                // Each trial is longer by what the user has asked for beyond the least time.
+                let time = time + self.time.saturating_sub(least);
+                last = None;
+                let record = last.insert(run_in(
+                    choice,
+                    &self.setup.with_script(self.constant(rate, time)),
+                    ramp.seed,
+                ));
+                self.backlog(record, least).map_err(|(verdict, why)| (verdict, unknown(why)))
+            })?;
+            if grows {
+                run.utilizations =
+                    last.and_then(|record| measurement(&record.history).utilizations);
+            }
+            Ok(grows)
+        })?;
+        run.saturates(found);
+        Ok(())
+    }
+}

@@ -1,0 +1,374 @@
+//! Runs scenarios or a load, and measures the latency, throughput and outages that their clients
+//! saw.
+
+use std::path::{Path, PathBuf};
+
+use detsim::capability::Capability;
+use detsim::language::Script;
+use detsim::language::flags::SERVER;
+use detsim::measure::benchmark::{Mark, Run, Subject};
+use detsim::measure::{Requests, alerts};
+use detsim::run::measure::measurement;
+use detsim_campaign::demands::{Demands, Gate};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{draw, run_in};
+use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Context, Series, Usage};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::measured::bench as report;
+use detsim_reports::measured::bench::{Comparison, Report};
+use detsim_reports::summary;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use super::load::{Load, Placed, Setup};
+use super::ramp::Ramp;
+use super::{
+    Measured, Rendered, conclude, cost, note_assumptions, note_interrupt, open, promtool, subject,
+    summary_of, usual_error, variant,
+};
+use crate::cases::own_case;
+
+/// A run with more operations gets no page of its own, because no browser would show that.
+const PAGE_OPERATIONS_MAX: u64 = 50_000;
+
+const BUSY: &str =
+    "detsim's own clients used more than half a core, and may have limited the load.";
+
+/// What to measure. Each of the context's servers is measured by itself, and compared with the
+/// first, unless a scenario mixes them.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Names, groups or files of scenarios. If there is none, the `setup` is measured. If that is
+    /// the default too, the group `benchmarks` is.
+    pub scenarios: Vec<String>,
+    /// A cluster and a load, in place of scenarios.
+    pub setup: Setup,
+    /// Each seed gives one sample of each figure. `None` means 1..3, or one seed for a ramp, or
+    /// 1..10 for a comparison; rounded up to try the leader in each zone.
+    pub seeds: Option<Seeds>,
+    /// Flags (`election-timeout=500`) or statements with which everything is measured again.
+    pub variants: Vec<String>,
+    /// Whether all scenarios are compared with the first.
+    pub compare: bool,
+    /// The `figures.json` of an earlier measurement, with which these figures are compared.
+    pub baseline: Option<PathBuf>,
+    /// By how many parts of 10,000 a median may be worse than the baseline's.
+    pub tolerance_per_10k: u32,
+    /// The figures may become a baseline, and so get the seeds of a comparison.
+    pub is_kept: bool,
+}
+
+/// What is run for one subject.
+struct Case {
+    /// Seeds take these in turn.
+    placed: Vec<Placed>,
+    choice: Choice,
+    /// The index of the subject that it is compared with, which may be its own.
+    first: usize,
+}
+
+impl Case {
+    /// The index of a seed's scenario.
+    fn turn(&self, seed: u64) -> usize {
+        (seed.wrapping_sub(1) % self.placed.len() as u64) as usize
+    }
+
+    fn scenario(&self) -> &Loaded {
+        &self.placed[0].scenario
+    }
+}
+
+impl Options {
+    fn selected(&self, context: &Context) -> Result<Vec<Vec<Placed>>, Usage> {
+        let endpoints = context.cluster.as_ref().map_or(0, |cluster| cluster.endpoints.len());
+        let is_described = self.setup != Setup::default();
+        let files = match &self.scenarios[..] {
+            [] if is_described || endpoints > 0 => {
+                return Ok(vec![self.setup.scenarios(endpoints, context.registry)?]);
+            }
+            [] => context.library().select(&["benchmarks".to_owned()]),
+            _ if is_described => Err(Usage(
+                "a scenario describes its own cluster and load: change it, or use --variant".into(),
+            )),
+            named => context.library().select(named),
+        };
+        Ok(files?.into_iter().map(|scenario| vec![Placed { zone: None, scenario }]).collect())
+    }
+
+    fn cases(
+        &self,
+        context: &Context,
+        scenarios: &[Vec<Placed>],
+    ) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
+        let mut cases = Vec::new();
+        let mut subjects = Vec::<Subject>::new();
+        for plain in scenarios {
+            let first = if self.compare { 0 } else { cases.len() };
+            for text in [""].into_iter().chain(self.variants.iter().map(String::as_str)) {
+                let mut placed = plain.clone();
+                for Placed { scenario, .. } in &mut placed {
+                    *scenario = variant::of(scenario, text)?;
+                }
+                let scenario = &placed[0].scenario;
+                for (number, choice) in (1..).zip(choices(context, scenario)?) {
+                    let mut subject = subject(&scenario.name, text, &choice);
+                    note_assumptions(&mut subject, &scenario.script, &choice);
+                    subject.notes.extend(Load::read(&self.setup.load)?.note());
+                    if subjects.iter().any(|it| it.title() == subject.title()) {
+                        subject.server += &format!(" ({number})");
+                    }
+                    subjects.push(subject);
+                    cases.push(Case { placed: placed.clone(), choice, first });
+                }
+            }
+        }
+        Ok((cases, subjects))
+    }
+
+    fn seeds(&self, context: &Context, cases: &[Case]) -> Seeds {
+        let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
+        let has_ramp = cases.iter().any(|case| Ramp::of(case.scenario()).is_some());
+        let zones = cases.iter().map(|case| case.placed.len() as u64).max().unwrap_or(1);
+        let last: u64 = match compares || self.baseline.is_some() || self.is_kept {
+            true => 10,
+            false if context.cluster.is_none() && !has_ramp => 3,
+            false => 1,
+        };
+        self.seeds.unwrap_or(Seeds::up_to(last.next_multiple_of(zones)))
+    }
+}
+
+/// The worlds in which a scenario is measured: one for each server, unless it mixes them.
+fn choices(context: &Context, scenario: &Loaded) -> Result<Vec<Choice>, Usage> {
+    if context.server.len() < 2 || mixes_servers(scenario)? {
+        return Ok(vec![context.choose(scenario)?]);
+    }
+    let with = |server: &String| Context { server: vec![server.clone()], ..context.clone() };
+    context.server.iter().map(|server| with(server).choose(scenario)).collect()
+}
+
+/// Whether a scenario says which server a member runs, in any of its choices.
+fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
+    let (_, samples) = parse(&scenario.name, &scenario.name, &scenario.text(), scenario.registry)?;
+    let statements = samples.iter().flat_map(Script::statements);
+    Ok(statements.flat_map(|(_, statement)| statement.flags()).any(|flag| flag.name == SERVER))
+}
+
+/// For each subject, its counterpart in a stored baseline.
+fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
+    let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
+    let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    if text.is_empty() {
+        let why = "it is empty. A shell empties the file after `>` before detsim can read it, so \
+                   send the new figures to another file";
+        return Err(wrong(why.to_owned()));
+    }
+    let stored = report::read_baseline(&text).map_err(wrong)?;
+    let counterpart = |now: &Subject| {
+        let alike =
+            stored.iter().filter(|it| it.scenario == now.scenario && it.variant == now.variant);
+        // A new release is held against the old one.
+        let found = alike.min_by_key(|it| it.server != now.server).cloned();
+        found.ok_or_else(|| wrong(format!("it has no figures of {}", now.name())))
+    };
+    subjects.iter().map(counterpart).collect()
+}
+
+/// One run, and what it has measured.
+struct Done {
+    record: RunRecord,
+    run: Run,
+    requests: Vec<(&'static str, Requests)>,
+    /// Why its ramp has no saturation point.
+    unconfirmed: Option<(Verdict, String)>,
+}
+
+fn run_case(case: &Case, seed: u64) -> Done {
+    let Placed { zone, scenario } = &case.placed[case.turn(seed)];
+    let record = run_in(&case.choice, scenario, seed);
+    let history = &record.history;
+    let measured = measurement(history);
+    let period = measured.begins..=measured.ends;
+    let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
+    let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
+    let mut run = Run {
+        leader_zone: zone.clone(),
+        budgets: record.execution.budgets.clone(),
+        is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
+        usual_error: usual_error(history).map(str::to_owned),
+        alerts: fired.map(|it| it.0),
+        marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
+        ..Run::of(seed, &measured)
+    };
+    let unconfirmed = history.load.ramp.and_then(|_| {
+        match Ramp::of(&draw(&case.choice, scenario, seed).expect("it was run")) {
+            Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
+            None => Some((
+                Verdict::Undecided,
+                "A ramp in a `repeat` has no saturation point.".to_owned(),
+            )),
+        }
+    });
+    Done { record, run, requests: measured.requests, unconfirmed }
+}
+
+/// What the files of a scenario are named after: `load-200` for `load 200/s`.
+fn stem(scenario: &str) -> String {
+    let load = scenario
+        .strip_prefix("load ")
+        .map(|it| format!("load-{}", it.replace("/s", "").replace(' ', "-")));
+    load.unwrap_or_else(|| {
+        Path::new(scenario).file_stem().unwrap_or_default().display().to_string()
+    })
+}
+
+/// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
+fn save(
+    folder: &Folder,
+    record: &RunRecord,
+    summary: &mut RunSummary,
+    is_shown: bool,
+) -> std::io::Result<Option<String>> {
+    if record.operations > PAGE_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
+        return Ok(None);
+    }
+    let name = folder.free(format!("{}-{}", stem(&record.scenario), record.seed));
+    if summary.has_failed() {
+        return folder.keep(&name, record, summary).map(|()| summary.page.clone());
+    }
+    let page = format!("{name}.html");
+    folder.put_run(&page, record, &summary.command).map(|_| Some(page))
+}
+
+/// Writes a scenario as it is run, and returns it under that file's name, for replays.
+fn saved(folder: &Folder, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
+    let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
+    let file = folder.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
+    let path =
+        folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
+    Ok(Loaded { name: shown(&path), ..scenario.clone() })
+}
+
+/// Each subject against the first of its group, and against its stored counterpart if it has one.
+fn comparisons(
+    options: &Options,
+    cases: &[Case],
+    subjects: &[Subject],
+    stored: &[Subject],
+) -> Vec<Comparison> {
+    let pairs = cases.iter().enumerate().filter(|(index, case)| case.first != *index);
+    let mut comparisons = Vec::from_iter(
+        pairs.map(|(index, it)| Comparison::of(&subjects[it.first], &subjects[index])),
+    );
+    let tolerance = f64::from(options.tolerance_per_10k) / 1e4;
+    let stored = stored.iter().zip(subjects);
+    comparisons.extend(stored.map(|(then, now)| Comparison::with_baseline(then, now, tolerance)));
+    comparisons
+}
+
+/// Measures scenarios or a load, and writes the reports.
+///
+/// # Errors
+///
+/// If a scenario or the baseline cannot be read, or the setup does not describe a cluster.
+pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, Usage> {
+    let scenarios = options.selected(context)?;
+    let (cases, mut subjects) = options.cases(context, &scenarios)?;
+    let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
+    let demands = Demands::on(&context.criteria, &scenarios, &options.scenarios)?;
+    let stored = options.baseline.as_ref().map(|file| baselines(file, &subjects)).transpose()?;
+    let gate = Gate::new(demands, &context.criteria);
+    let campaign = open(context, gate, cases.iter().map(|case| &case.choice))?;
+    let seeds = options.seeds(context, &cases);
+    cost_warning(&cases, seeds).iter().for_each(|warning| context.monitor.note(warning));
+    let (mut runs, unconfirmed) = measure(context, &campaign, &cases, seeds, &mut subjects)?;
+    note_interrupt(&mut subjects);
+    let comparisons = comparisons(options, &cases, &subjects, &stored.unwrap_or_default());
+    let report = Report { subjects, comparisons, tally: Tally::of(&runs) };
+    let mut text = report.text();
+    let failures = summary::failures(&runs, &shown(campaign.folder.path()));
+    if !failures.is_empty() {
+        text = format!("{text}\n{failures}");
+    }
+    runs.extend(unconfirmed);
+    for subject in &report.subjects {
+        if subject.requests_of("all").is_some_and(|requests| requests.served == 0) {
+            runs.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
+        }
+    }
+    for comparison in &report.comparisons {
+        let case = |verdict| own_case("baseline", verdict, comparison.conclusion());
+        runs.extend(comparison.verdict().map(case));
+    }
+    let page = report.page(&context.command_line);
+    let rendered = Rendered { text, json: report.json(), csv: report::csv(&report.subjects) };
+    Ok(conclude(&campaign, report, page, rendered, runs))
+}
+
+fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
+    let simulated = cases.iter().filter(|case| case.choice.is_deterministic());
+    let each = simulated.map(|case| {
+        cost::seconds(&case.scenario().script, case.choice.kind().has(Capability::Cores))
+    });
+    let count = seeds.last.map_or(0, |last| last - seeds.first) as f64 + 1.0;
+    cost::warning(count * each.sum::<f64>())
+}
+
+/// Runs each case with each seed, and adds the figures to its subject. Returns the judged runs, and
+/// a test case for each saturation point that stays unknown.
+fn measure(
+    context: &Context,
+    campaign: &Campaign,
+    cases: &[Case],
+    seeds: Seeds,
+    subjects: &mut [Subject],
+) -> Result<(Vec<RunSummary>, Vec<RunSummary>), Usage> {
+    let folder = &campaign.folder;
+    let save_all = |case: &Case| case.placed.iter().map(|placed| saved(folder, placed)).collect();
+    let files: Vec<Vec<Loaded>> = cases.iter().map(save_all).collect::<Result<_, _>>()?;
+    let mut unknown = Vec::new();
+    let mut summaries = vec![Vec::new(); cases.len()];
+    let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
+    let work = |index: &usize, seed| run_case(&cases[*index], seed);
+    campaign.run(&series, None, work, |&index, Done { record, run, requests, unconfirmed }| {
+        let Case { placed, choice, .. } = &cases[index];
+        let turn = cases[index].turn(record.seed);
+        let scenario = &placed[turn].scenario;
+        let subject = &mut subjects[index];
+        let command = context.replay_command(&files[index][turn], &record, choice);
+        let mut summary = RunSummary { command, ..summary_of(scenario, choice, &record) };
+        if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
+            subject.note(format!("A run measured nothing: {}", summary.explanation));
+        } else {
+            subject.add(run, &requests);
+            if !choice.is_deterministic() && 2 * record.cpu_ns > record.history.ended.0 {
+                subject.note(BUSY.to_owned());
+            }
+        }
+        if let Some((verdict, why)) = unconfirmed {
+            subject.note(why.clone());
+            unknown.push(own_case("saturation", verdict, why));
+        }
+        let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
+        let page = folder.note(save(folder, &record, &mut summary, is_shown));
+        if is_shown {
+            subject.page = page.flatten();
+        }
+        summaries[index].push(summary);
+        record.verdict
+    });
+    for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
+        campaign.gate.judge(runs, &case.choice);
+        if (1..case.placed.len()).contains(&runs.len()) {
+            let zones = case.placed.len();
+            subject.note(format!(
+                "The leader's zone matters here. Use {zones} seeds to try each, or --leader."
+            ));
+        }
+    }
+    Ok((summaries.concat(), unknown))
+}

@@ -1,0 +1,341 @@
+//! Measures the cost and speed of real servers on one machine. Servers
+//! alternate, so that noise affects them equally. Trust the ratios more than the absolute figures.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use detcd::config::url::strip_scheme;
+use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
+use detsim::language::value::{Value, ValueType};
+use detsim::measure::Latencies;
+use detsim::world::{Hosts, Launch, World};
+use detsim_campaign::demands::Gate;
+use detsim_campaign::progress::Silent;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::named;
+use detsim_campaign::{Campaign, Context, Series, Usage};
+use detsim_process::ProcessWorld;
+use detsim_process::load::kubernetes::{ApiServer, Phase};
+use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
+use detsim_record::{MemberIndex, MemberName, PerMember, Verdict};
+use detsim_reports::measured::servers as report;
+use detsim_reports::measured::servers::{Report, Round};
+use detsim_results::run_summary::RunSummary;
+use detsim_servers::Server;
+use detsim_servers::tls::Tls;
+
+use super::{Measured, Rendered, conclude};
+use crate::cases::own_case;
+use crate::settings::{self, Legal};
+
+/// The time limit for electing the first leader.
+const STARTS_WITHIN: Duration = Duration::from_secs(30);
+
+const WATCHERS: usize = 100;
+
+/// Clients that fill a new cluster.
+const WRITERS: usize = 64;
+
+/// Room for the history of a million objects: etcd's default ends at about 100,000.
+const QUOTA_BYTES: u64 = 32 << 30;
+
+const SETTINGS: [Legal; 4] = [
+    ("keys", ValueType::Count, 1..=100_000_000),
+    ("clients", ValueType::Count, 1..=1_000),
+    ("connections", ValueType::Count, 1..=1_000),
+    ("rate", ValueType::Rate, 1..=100_000),
+];
+
+/// What is measured as one.
+#[derive(Clone, Copy, Debug)]
+enum Part {
+    Load(Load),
+    Phase(Phase),
+}
+
+/// How to measure the context's servers.
+#[derive(Clone, Debug)]
+pub struct ServerOptions {
+    /// The name of a set of loads, and the settings `keys=`, `connections=`, `rate=` and any number
+    /// of `clients=`. The set `small` reads, writes and watches values of 256 bytes, and is the
+    /// default. `kubernetes` does what an API server does, with objects of 2 to 8 KB.
+    pub load: Vec<String>,
+    /// The sizes of the clusters.
+    pub members: Vec<u8>,
+    /// For how long each load of `small` runs.
+    pub time: Duration,
+    /// Each seed is a round, and gives one sample of each figure. `None` means 3 rounds, or 8 with
+    /// several servers, which is enough to show a difference.
+    pub seeds: Option<Seeds>,
+}
+
+/// The loads that the options describe.
+struct Plan<'a> {
+    context: &'a Context,
+    is_kubernetes: bool,
+    clients: Vec<usize>,
+    connections: usize,
+    /// The writes per second of the load that sends at a fixed rate.
+    rate: u64,
+    keys: u64,
+    time: Duration,
+    rounds: Seeds,
+}
+
+impl<'a> Plan<'a> {
+    fn of(context: &'a Context, options: &ServerOptions) -> Result<Plan<'a>, Usage> {
+        let (name, settings) = settings::read("--load", &options.load, &SETTINGS)?;
+        if let Some(name) = name.filter(|name| !["small", "kubernetes"].contains(name)) {
+            return Err(Usage(format!("--load: expected `small` or `kubernetes`, found `{name}`")));
+        }
+        let clients = settings.0.iter().rev().filter_map(|(name, value)| match value {
+            Value::Count(count) if name == "clients" => Some(*count as usize),
+            _ => None,
+        });
+        Ok(Plan {
+            context,
+            is_kubernetes: name == Some("kubernetes"),
+            clients: if settings.has("clients") { clients.collect() } else { vec![1, 64] },
+            connections: settings.number("connections").unwrap_or(8) as usize,
+            rate: settings.number("rate").unwrap_or(1_000),
+            keys: settings.number("keys").unwrap_or(10_000),
+            time: options.time,
+            rounds: options.seeds.unwrap_or(Seeds::up_to(if context.server.len() > 1 {
+                8
+            } else {
+                3
+            })),
+        })
+    }
+
+    /// The parts that all of these servers can run, in order.
+    fn parts(&self, servers: &[Server]) -> Vec<(String, Part)> {
+        if !self.is_kubernetes {
+            return self.loads().into_iter().map(|(name, it)| (name, Part::Load(it))).collect();
+        }
+        let streams = servers.iter().all(Server::streams_ranges);
+        let phases = Phase::ALL.into_iter().filter(|(it, _)| streams || *it != Phase::ListStream);
+        phases.map(|(phase, name)| (name.to_owned(), Part::Phase(phase))).collect()
+    }
+
+    /// The loads in order. Reads come right after the initial fill, the only time at which all
+    /// servers hold the same data: in a timed load, a faster server writes more.
+    fn loads(&self) -> Vec<(String, Load)> {
+        let time = self.time;
+        let pace = Pace::Closed;
+        let keys = self.keys;
+        let usual =
+            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX, keys };
+        let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
+        let mut loads = vec![(format!("put, {keys} new keys of {} B", VALUE.len()), fill)];
+        let clients = || self.clients.iter().copied();
+        for (name, ask) in [
+            ("get", RequestKind::Get),
+            ("get, at the leader", RequestKind::GetAtLeader),
+            ("get, serializable", RequestKind::GetSerializable),
+            ("put", RequestKind::Put),
+            (&format!("put, seen by {WATCHERS} watchers"), RequestKind::PutWatched(WATCHERS)),
+        ] {
+            loads
+                .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
+        }
+        let clients = clients().max().unwrap_or(1);
+        let pace = Pace::Open(self.rate);
+        loads.push((format!("put, {} per second", self.rate), Load { clients, pace, ..usual }));
+        loads
+    }
+}
+
+/// A cluster running one server binary.
+struct Cluster {
+    world: ProcessWorld,
+    addresses: Vec<String>,
+    tls: Option<&'static Tls>,
+    /// Its clients, from the first phase on.
+    api_server: Option<ApiServer>,
+}
+
+impl Cluster {
+    fn start(program: &Path, members: u8, tls: Option<&'static Tls>) -> Result<Cluster, String> {
+        let to_text = |error: detsim::world::WorldError| error.to_string();
+        let mut world = ProcessWorld::new(&[program], &[]).map_err(to_text)?;
+        tls.into_iter().try_for_each(|tls| world.use_tls(tls)).map_err(to_text)?;
+        for number in 1..=members {
+            world.add_member(&MemberName(format!("n{number}"))).map_err(to_text)?;
+        }
+        let indices = MemberIndex::below(usize::from(members));
+        let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
+        let all = all.collect::<Vec<_>>().join(",");
+        let flags = [("initial-cluster", all), ("quota-backend-bytes", QUOTA_BYTES.to_string())];
+        let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
+        let launch = Launch { flags, ..Launch::default() };
+        for member in indices.clone() {
+            world.start(member, &launch).map_err(to_text)?;
+        }
+        let limit = world.now().after(STARTS_WITHIN);
+        while indices.clone().any(|member| world.status(member).leader.is_none()) {
+            if world.now() > limit {
+                return Err(format!("{}: the cluster has no leader", program.display()));
+            }
+            let soon = world.now().after(Duration::from_millis(50));
+            world.advance(soon);
+        }
+        let address = |member| strip_scheme(&world.client_url(member)).to_owned();
+        let addresses = indices.map(address).collect();
+        Ok(Cluster { world, addresses, tls, api_server: None })
+    }
+
+    fn processes(&self) -> impl Iterator<Item = u32> {
+        self.addresses.indices().filter_map(|member| self.world.process_id(member))
+    }
+
+    /// The total CPU time of all members so far.
+    fn cpu(&self) -> Duration {
+        self.processes().filter_map(cpu_time).sum()
+    }
+
+    /// Runs and measures one part.
+    fn run(&mut self, part: Part, plan: &Plan<'_>) -> io::Result<Round> {
+        let phase = match part {
+            Part::Load(load) => return self.load(load, plan),
+            Part::Phase(phase) => phase,
+        };
+        let connect = || ApiServer::connect(&self.addresses, plan.keys as usize, self.tls);
+        let mut api_server = self.api_server.take().map_or_else(connect, Ok)?;
+        let round = self.measure(|| api_server.run(phase).map(Latencies::from_iter));
+        self.api_server = Some(api_server);
+        round
+    }
+
+    fn load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Round> {
+        let addresses = match load.ask {
+            RequestKind::GetAtLeader => {
+                let leader = self.world.status(MemberIndex(0)).leader;
+                let leader = leader.ok_or_else(|| io::Error::other("there is no leader"))?;
+                std::slice::from_ref(&self.addresses[leader])
+            }
+            _ => &self.addresses,
+        };
+        let mut clients = Clients::connect(load, addresses, plan.connections, self.tls)?;
+        let mut progress = |calls| plan.context.monitor.note(&format!("    {calls} calls so far"));
+        self.measure(|| clients.drive(&mut progress))
+    }
+
+    /// Measures calls, given what makes them and returns their latencies.
+    fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
+        let began = self.world.now();
+        let cpu = self.cpu();
+        let own = thread_cpu_time();
+        let latencies = calls()?;
+        let took = self.world.now().since(began);
+        let cpu = self.cpu().saturating_sub(cpu);
+        let generator_cpu = thread_cpu_time() - own;
+        Ok(Round {
+            latencies,
+            took,
+            cpu,
+            resident: self.processes().filter_map(resident_bytes).max().unwrap_or_default(),
+            anonymous: self.processes().filter_map(anonymous_bytes).max().unwrap_or_default(),
+            generator_cpu,
+            generator_resident: resident_bytes("self").unwrap_or_default(),
+        })
+    }
+}
+
+/// Measures each server, compares it with the first, and writes the reports.
+///
+/// # Errors
+///
+/// If a server cannot be found, or the load cannot be read.
+pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Report>, Usage> {
+    let plan = Plan::of(context, options)?;
+    let mut servers =
+        context.server.iter().map(|given| named(given)).collect::<Result<Vec<_>, _>>()?;
+    let identified = servers.iter().map(|(_, program)| Server::identify(program));
+    let identified = identified.collect::<Result<Vec<_>, _>>();
+    let identified = identified.map_err(|error| Usage(format!("--server: {error}")))?;
+    servers.iter_mut().zip(&identified).for_each(|((name, _), it)| name.clone_from(&it.version));
+    let parts = plan.parts(&identified);
+    for index in 1..servers.len() {
+        let (before, rest) = servers.split_at_mut(index);
+        let (name, _) = &mut rest[0];
+        // Distinguish two builds of the same server by position.
+        if before.iter().any(|(known, _)| known == name) {
+            *name = format!("{name} ({})", index + 1);
+        }
+    }
+    // One cluster at a time has the machine, and each load says when it begins.
+    let alone = Context { threads: Some(1), monitor: &Silent, ..context.clone() };
+    let campaign = Campaign::open(&alone, "bench", Gate::default())?;
+    let names = servers.iter().map(|(name, _)| name.clone()).collect();
+    let mut report = Report { servers: names, loads: Vec::new() };
+    let mut cases = Vec::new();
+    for members in &options.members {
+        report.loads.extend(in_turn(&campaign, &plan, &servers, &parts, *members, &mut cases));
+    }
+    let page = report.page(&context.command_line);
+    let rendered = Rendered { text: report.text(), json: report.json(), csv: report.csv() };
+    Ok(conclude(&campaign, report, page, rendered, cases))
+}
+
+/// Runs all loads on a fresh cluster of each server, once per round. Each cluster adds a test case.
+fn in_turn(
+    campaign: &Campaign,
+    plan: &Plan<'_>,
+    servers: &[(String, PathBuf)],
+    parts: &[(String, Part)],
+    members: u8,
+    cases: &mut Vec<RunSummary>,
+) -> Vec<report::Load> {
+    let monitor = plan.context.monitor;
+    let tls = plan.context.tls.then(Tls::get);
+    let unmeasured = |(name, part): (String, Part)| {
+        let (clients, offered) = match part {
+            Part::Load(Load { clients, pace: Pace::Open(rate), .. }) => (clients, Some(rate)),
+            Part::Load(load) => (load.clients, None),
+            Part::Phase(phase) => (phase.clients(), None),
+        };
+        let rounds = vec![Vec::new(); servers.len()];
+        report::Load { members, name, clients, offered, rounds }
+    };
+    let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
+    let seeds = plan.rounds;
+    let clients = Vec::from_iter(loads.iter().map(|load| load.clients));
+    let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
+        let (name, program) = &servers[server];
+        monitor.note(&format!("members: {members}, round {round} of {seeds}: {name}"));
+        let mut cluster = Cluster::start(program, members, tls)?;
+        let mut measured = Vec::new();
+        for (index, (name, part)) in parts.iter().enumerate() {
+            monitor.note(&format!(
+                "  load {} of {}, clients: {}: {name}",
+                index + 1,
+                parts.len(),
+                clients[index]
+            ));
+            measured.push(cluster.run(*part, plan).map_err(|why| format!("{name}: {why}"))?);
+        }
+        Ok(measured)
+    };
+    let series = Vec::from_iter((0..servers.len()).map(|case| Series { case, seeds }));
+    let work = |server: &usize, round| (round, run_loads(*server, round));
+    campaign.run(&series, None, work, |&server, (seed, result)| {
+        let name = format!("{}, members: {members}", servers[server].0);
+        let case = match result {
+            Ok(measured) => {
+                for (load, round) in loads.iter_mut().zip(measured) {
+                    load.rounds[server].push(round);
+                }
+                own_case(&name, Verdict::Passed, String::new())
+            }
+            Err(why) => {
+                monitor.note(&format!("{name}: {why}"));
+                own_case(&name, Verdict::Harness, why)
+            }
+        };
+        cases.push_mut(RunSummary { seed, ..case }).verdict
+    });
+    loads.retain(|load| load.rounds.iter().all(|of_server| !of_server.is_empty()));
+    loads
+}

@@ -1,0 +1,94 @@
+//! Makes a scenario into a benchmark, and changes one of its settings.
+
+use detsim::run::Options;
+use detsim_campaign::Usage;
+use detsim_campaign::library::{Loaded, parse};
+
+/// The scenario with `option benchmark`, and with a variant: flags such as `election-timeout=500`,
+/// a statement, or nothing. The text is changed, and not the script, so that its choices remain.
+pub(super) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
+    let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
+    let find = |lines: &[String], word: &str| {
+        let found = lines.iter().position(|it| it.split_whitespace().next() == Some(word));
+        found.ok_or_else(|| Usage(format!("{}: a benchmark needs a `{word}` line", scenario.name)))
+    };
+    let cluster = find(&lines, "cluster")?;
+    match variant.split_whitespace().next() {
+        None => {}
+        Some(first) if first.contains('=') => {
+            let has_flags = |line: &&mut String| {
+                ["member ", "start ", "restart "]
+                    .iter()
+                    .any(|word| line.trim_start().starts_with(word))
+            };
+            lines.iter_mut().filter(has_flags).for_each(|it| *it = without_flags(it, variant));
+            let flags =
+                variant.split_whitespace().map(|it| format!(" {}", it.trim_start_matches('-')));
+            lines[cluster] = without_flags(&lines[cluster], variant) + &flags.collect::<String>();
+        }
+        Some("option") => lines.insert(cluster, variant.to_owned()),
+        Some(word) => {
+            // A line of the same kind that precedes the load would override it.
+            let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
+            let last = setup.iter().rposition(|it| it.starts_with(&format!("{word} ")));
+            lines.insert(
+                find(&lines, "start")?.max(last.map_or(0, |it| it + 1)),
+                variant.to_owned(),
+            );
+        }
+    }
+    if !Options::of(&scenario.script, 0).is_benchmark() {
+        lines.insert(cluster, "option benchmark".to_owned());
+    }
+    let file = format!("{} with `{variant}`", scenario.name);
+    Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"), scenario.registry)?.0)
+}
+
+/// A line without its comment, and without the flags that have the names of these.
+fn without_flags(line: &str, flags: &str) -> String {
+    let flags = flags.split_whitespace().map(|it| it.trim_start_matches('-'));
+    let name = |word: &str| word.split_once('=').map(|it| it.0.to_owned());
+    let words = line.split_whitespace().take_while(|it| !it.starts_with('#'));
+    let kept =
+        words.filter(|word| name(word).is_none() || flags.clone().all(|it| name(it) != name(word)));
+    Vec::from_iter(kept).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim::run::Registry;
+
+    use super::*;
+
+    #[test]
+    fn a_variant_is_a_flag_or_a_statement_before_the_start() {
+        let text = "cluster n1 election-timeout=900 snapshot-count=50\nstart all\n";
+        let scenario = parse("x", "x", text, Registry::BUILT_IN).expect("it is legal").0;
+        let with = |variant| of(&scenario, variant).map(|it| it.text().replace('\n', " / "));
+        assert_eq!(
+            with("--election-timeout=500").unwrap(),
+            "option benchmark / cluster n1 snapshot-count=50 election-timeout=500 / start all / "
+        );
+        assert!(
+            with("disk all iops=50 usual")
+                .unwrap()
+                .ends_with(" / disk all iops=50 usual / start all / ")
+        );
+        let late = parse(
+            "y",
+            "y",
+            "cluster n1\nstart all pre-vote=true\ndisk n1 iops=9 usual\nworkload kv\n",
+            Registry::BUILT_IN,
+        )
+        .unwrap()
+        .0;
+        assert!(!of(&late, "pre-vote=false").unwrap().text().contains("true"));
+        assert!(
+            of(&late, "disk n1 iops=5 usual")
+                .unwrap()
+                .text()
+                .ends_with("iops=5 usual\nworkload kv\n")
+        );
+        assert!(with("disc all").unwrap_err().0.starts_with("x with `disc all`"));
+    }
+}

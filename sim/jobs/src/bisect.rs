@@ -1,0 +1,395 @@
+//! Finds the release or commit of etcd that introduced a failure, or fixed it.
+//!
+//! A failure may need several seeds. So one failed run proves that a build has it, but a build
+//! passes only after so many runs that the failure would very likely have shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_campaign::criteria::FINDINGS;
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::progress::Goal;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, Usage, header};
+use detsim_record::words::counted;
+use detsim_record::{Finding, Release, RunRecord, Verdict};
+use serde::Serialize;
+
+/// The highest accepted probability that a build with the failure passes all of its runs.
+const RISK: f64 = 0.01;
+/// The failure rate is estimated from this many failed runs, if the seeds suffice.
+const FAILURES: u64 = 6;
+
+/// What to look for.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// A scenario's name or file, or a plan.
+    pub scenario: String,
+    /// The failure, as `CHECKER/RULE`. `None` means the one that best tells the first build from
+    /// the last, or any failure if there is only one build.
+    pub finding: Option<String>,
+    /// The seeds that each build may be given. A plan's own seed comes first, and counts as one.
+    pub seeds: Seeds,
+}
+
+/// What the runs of one build have shown.
+#[derive(Clone, Debug, Serialize)]
+pub struct Tested {
+    /// Its release, or the path of its binary.
+    pub build: String,
+    /// Whether it has the failure; `None` if that is unknown.
+    pub fails: Option<bool>,
+    /// How many runs it has had.
+    pub runs: u64,
+    /// How many of them have passed.
+    pub passed: u64,
+    /// The seeds of the runs that had each finding, even if it was accepted.
+    pub findings: BTreeMap<String, BTreeSet<u64>>,
+    /// The same in a few words.
+    #[serde(skip)]
+    pub text: String,
+}
+
+/// The result of [`bisect`].
+#[derive(Clone, Debug, Serialize)]
+pub struct Change {
+    /// The failure that was looked for.
+    pub finding: String,
+    /// Whether the failure begins with this change. Otherwise it ends.
+    pub fails: bool,
+    /// The first build after the change. There are several if some of them are unknown.
+    pub first_is_among: Vec<String>,
+}
+
+/// The runs of one build so far.
+#[derive(Default)]
+struct Build {
+    name: String,
+    /// `None` if the build is unavailable.
+    choice: Option<Choice>,
+    runs: u64,
+    passed: u64,
+    /// The seeds of the runs that had each finding, even if it was accepted.
+    findings: BTreeMap<String, BTreeSet<u64>>,
+    /// The findings that have named a failed run.
+    primary: BTreeSet<String>,
+    /// Why a run did not pass, or why none was possible.
+    obstacle: Option<String>,
+    /// What its runs have avoided because of known defects.
+    avoided: BTreeSet<String>,
+}
+
+impl Build {
+    fn add(&mut self, record: &RunRecord) {
+        self.runs += 1;
+        let found = record.findings.iter().chain(record.labels.iter().map(|it| &it.finding));
+        for signature in found.map(Finding::signature) {
+            self.findings.entry(signature).or_default().insert(record.seed);
+        }
+        self.avoided.extend(record.avoided.iter().cloned());
+        let RunRecord { seed, verdict, signature, reason, .. } = record;
+        let why = match verdict {
+            Verdict::Passed | Verdict::Accepted if !record.is_vacuous => return self.passed += 1,
+            Verdict::Passed | Verdict::Accepted => "checked nothing".to_owned(),
+            Verdict::Skipped | Verdict::Undecided => format!("was {}: {reason}", verdict.name()),
+            Verdict::Harness => format!("could not run: {signature}"),
+            _ => {
+                self.primary.extend(record.primary().map(Finding::signature));
+                format!("failed with {signature}")
+            }
+        };
+        self.obstacle.get_or_insert(format!("seed {seed} {why}"));
+    }
+
+    /// The seeds that had a finding, or any failure.
+    fn failed(&self, finding: Option<&str>) -> BTreeSet<u64> {
+        let is_meant = |name: &String| finding.map_or(self.primary.contains(name), |it| it == name);
+        self.findings
+            .iter()
+            .filter(|(name, _)| is_meant(name))
+            .flat_map(|(_, it)| it)
+            .copied()
+            .collect()
+    }
+}
+
+struct Tester<'a> {
+    options: &'a Options,
+    scenario: Loaded,
+    /// The sandbox, with the scenario's own servers after the first.
+    context: Context,
+}
+
+impl<'a> Tester<'a> {
+    /// Refuses whatever would give every build the same wrong result.
+    fn new(context: &Context, options: &'a Options) -> Result<Tester<'a>, Usage> {
+        let scenario = context.library().one(&options.scenario)?;
+        let wrong = |what: &str| Usage(format!("{}: {what}", scenario.name));
+        if scenario.expects_finding() && !context.criteria.fails_on(FINDINGS) {
+            return Err(wrong(
+                "remove `expect finding` or add `--fail-on findings`, so that a build with the bug fails",
+            ));
+        }
+        if let Some(name) = &options.finding {
+            let is_rule =
+                context.registry.parse("", &format!("cluster n1\nallow finding {name}")).is_ok();
+            if !is_rule || !name.contains('/') {
+                let hint = "`detsim list checkers` lists them";
+                return Err(Usage(format!("--finding: there is no rule `{name}`; {hint}")));
+            }
+        }
+        let own = header::read(&scenario.story).map_err(|it| wrong(&it))?.unwrap_or_default();
+        let others = own.servers.iter().skip(1);
+        let context = Context {
+            world: Some(detsim_sandbox::NAME.to_owned()),
+            server: others.map(|it| format!("{}={}", it.name, it.version)).collect(),
+            tls: own.has_tls,
+            ..context.clone()
+        };
+        Ok(Tester { options, scenario, context })
+    }
+
+    fn obtain(&self, name: &str) -> Build {
+        let mut context = self.context.clone();
+        context.server.insert(0, format!("etcd={name}"));
+        let choice = Choice::new(&context);
+        let obstacle = choice.as_ref().err().map(|it| it.0.replacen("--server: ", "", 1));
+        Build { name: name.to_owned(), choice: choice.ok(), obstacle, ..Build::default() }
+    }
+
+    /// Runs a build's next seeds, one on each thread. Returns false if it has none left.
+    fn run_more(&self, build: &mut Build) -> bool {
+        let workers = self.context.workers();
+        // A plan's own seed is the likeliest to fail.
+        let own = detsim::run::planned_seed(&self.scenario.script);
+        let given = self.options.seeds;
+        let all = own.into_iter().chain(given.iter().filter(|seed| Some(*seed) != own));
+        let all = all.take(given.count().map_or(usize::MAX, |count| count as usize));
+        let seeds = Vec::from_iter(all.skip(build.runs as usize).take(workers.threads));
+        let Some(choice) = build.choice.clone().filter(|_| !seeds.is_empty()) else {
+            return false;
+        };
+        let mut pool = workers.begin(Goal::default());
+        pool.progress.status = Some(format!("testing {}", build.name));
+        let run = |seed| run_in(&choice, &self.scenario, seed);
+        let mut records = Vec::new();
+        pool.run(seeds.into_iter(), run, |record, progress| {
+            progress.count(false);
+            records.push(record);
+        });
+        records.sort_by_key(|it| it.seed);
+        records.iter().for_each(|it| build.add(it));
+        true
+    }
+
+    /// Runs a build until it is clear whether it fails. It passes with `needed`
+    /// passed runs. A run that is skipped or fails otherwise proves nothing, so at most a
+    /// third of the runs may be such.
+    fn test(&self, build: &mut Build, finding: Option<&str>, needed: u64) -> Tested {
+        let is_open =
+            |build: &Build| build.passed < needed && build.runs - build.passed <= needed / 2;
+        while build.failed(finding).is_empty() && is_open(build) && self.run_more(build) {}
+        let failed = build.failed(finding);
+        let runs = counted(build.runs as usize, "runs");
+        let (fails, text) = match (failed.first(), &build.obstacle) {
+            (Some(seed), _) => {
+                (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
+            }
+            (_, why) if build.passed >= needed => {
+                let why = String::from_iter(why.iter().map(|it| format!("; {it}")));
+                (Some(false), format!("passes   {} of {runs}{why}", build.passed))
+            }
+            (_, Some(why)) => (None, format!("unknown  {why}")),
+            _ => (None, format!("unknown  {runs} passed, but {needed} must: give more --seeds")),
+        };
+        let Build { runs, passed, .. } = *build;
+        let findings = build.findings.clone();
+        Tested { build: build.name.clone(), fails, runs, passed, findings, text }
+    }
+
+    /// Runs the first and the last build until a finding tells them apart. Returns that finding and
+    /// the number of passed runs that rules it out.
+    fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
+        loop {
+            let has_more = self.run_more(&mut ends[0]) & self.run_more(&mut ends[1]);
+            let candidates: Vec<&String> = match &self.options.finding {
+                Some(finding) => vec![finding],
+                None => ends.iter().flat_map(|it| &it.primary).collect(),
+            };
+            let counts =
+                |finding: &str| ends.each_ref().map(|it| it.failed(Some(finding)).len() as u64);
+            let ranked = candidates.into_iter().map(|it| (counts(it), it));
+            match ranked.map(|([one, other], it)| (one.min(other) == 0, one.max(other), it)).max() {
+                Some((_, failed @ 1.., finding)) if failed >= FAILURES || !has_more => {
+                    return Ok((finding.clone(), runs_needed(failed, ends[0].runs)));
+                }
+                _ if has_more => {}
+                _ => {
+                    let why = ends
+                        .iter()
+                        .flat_map(|it| Some(format!("\n{}: {}", it.name, it.obstacle.as_ref()?)));
+                    let why = String::from_iter(why);
+                    let [first, last] = &ends;
+                    let runs = first.runs;
+                    let [first, last] = [&first.name, &last.name];
+                    return Err(Usage(format!(
+                        "neither {first} nor {last} shows the failure in {runs} runs{why}"
+                    )));
+                }
+            }
+        }
+    }
+}
+
+/// Searches `builds`, oldest first, for the one at which the failure begins or ends. Each is a
+/// release, a range like `3.5.0..3.5.16`, or the path of a binary. `on_build` gets each result at
+/// once, because the next build may take minutes to compile.
+///
+/// Returns `None` unless one of the first and the last build fails, and the other passes.
+///
+/// # Errors
+///
+/// If the scenario cannot be read, the first or last build is unavailable, or neither fails.
+pub fn bisect(
+    context: &Context,
+    options: &Options,
+    builds: &[String],
+    mut on_build: impl FnMut(&Tested) -> Result<(), Usage>,
+) -> Result<Option<Change>, Usage> {
+    let names = builds.iter().map(|range| expand(range)).collect::<Result<Vec<_>, _>>()?.concat();
+    let tester = Tester::new(context, options)?;
+    let [first, .., last] = &names[..] else {
+        return Err(Usage("name at least two builds, as in `3.5.0..3.5.16`".to_owned()));
+    };
+    let mut ends = [first, last].map(|name| tester.obtain(name));
+    if let Some(why) = ends.iter().find_map(|build| build.obstacle.clone()) {
+        return Err(Usage(why));
+    }
+    let (finding, needed) = tester.calibrate(&mut ends)?;
+    context.monitor.announce(&format!(
+        "Looking for {finding}. At its failure rate, a build must pass {needed} runs."
+    ));
+    let mut avoided = BTreeMap::new();
+    let mut fails = |build: &mut Build| {
+        let tested = tester.test(build, Some(&finding), needed);
+        avoided.insert(build.name.clone(), std::mem::take(&mut build.avoided));
+        on_build(&tested).map(|()| tested.fails)
+    };
+    let old = fails(&mut ends[0])?;
+    let new = fails(&mut ends[1])?;
+    let Some((_, new)) = old.zip(new).filter(|(old, new)| old != new) else { return Ok(None) };
+    let is_new = |at: usize| Ok(fails(&mut tester.obtain(&names[at]))?.map(|it| it == new));
+    let (before, after) = search(names.len(), is_new)?;
+    let [passing, failing] =
+        if new { [before, after] } else { [after, before] }.map(|at| &names[at]);
+    for what in avoided[passing].difference(&avoided[failing]) {
+        context
+            .monitor
+            .announce(&format!("{passing} may pass only because of a workaround: {what}"));
+    }
+    Ok(Some(Change { finding, fails: new, first_is_among: names[before + 1..=after].to_vec() }))
+}
+
+/// Tests one build for a failure that shows with `per_10k` of 10,000 seeds.
+///
+/// # Errors
+///
+/// If the scenario cannot be read, or the rate is 0.
+pub fn test_build(
+    context: &Context,
+    options: &Options,
+    build: &str,
+    per_10k: u32,
+) -> Result<Tested, Usage> {
+    if per_10k == 0 {
+        return Err(Usage("--failure-rate must be above 0%".to_owned()));
+    }
+    let needed = RISK.log(1.0 - f64::from(per_10k) / 10_000.0).ceil().max(1.0) as u64;
+    let tester = Tester::new(context, options)?;
+    Ok(tester.test(&mut tester.obtain(build), options.finding.as_deref(), needed))
+}
+
+/// The builds that an argument names.
+fn expand(argument: &str) -> Result<Vec<String>, Usage> {
+    let Some((first, last)) = argument.split_once("..").filter(|_| !argument.contains('/')) else {
+        return Ok(vec![argument.to_owned()]);
+    };
+    let release = |text: &str| Release::parse(text).filter(|it| it.to_string() == text);
+    match release(first).zip(release(last)) {
+        Some((first, last))
+            if first.minor == last.minor && first.patch < last.patch && last.patch < 100 =>
+        {
+            Ok((first.patch..=last.patch)
+                .map(|patch| Release { patch, ..first }.to_string())
+                .collect())
+        }
+        _ => Err(Usage(format!(
+            "expected rising patches of one minor version like `3.5.0..3.5.16`, found `{argument}`"
+        ))),
+    }
+}
+
+/// How many runs in a row must pass to rule out a failure that showed in `failed` of `runs`. The
+/// rate is only an estimate, so each run's odds follow Laplace's rule of succession.
+fn runs_needed(failed: u64, runs: u64) -> u64 {
+    let mut risk = 1.0;
+    let mut passed = 0;
+    while risk > RISK {
+        risk *= (runs - failed + passed + 1) as f64 / (runs + passed + 2) as f64;
+        passed += 1;
+    }
+    passed
+}
+
+/// A binary search among `count` builds, of which the first is old and the last is new. Returns the
+/// last that is known to be old, and the first that is known to be new.
+fn search(
+    count: usize,
+    mut is_new: impl FnMut(usize) -> Result<Option<bool>, Usage>,
+) -> Result<(usize, usize), Usage> {
+    let mut old = 0;
+    let mut new = count - 1;
+    let mut untested = Vec::from_iter(1..count - 1);
+    while !untested.is_empty() {
+        let middle = untested.remove(untested.len() / 2);
+        match is_new(middle)? {
+            Some(true) => new = middle,
+            Some(false) => old = middle,
+            None => {}
+        }
+        untested.retain(|it| (old..new).contains(it));
+    }
+    Ok((old, new))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_never_takes_an_unknown_build_for_old_or_new() {
+        for (change, unknown) in (1..8).flat_map(|change| (0..64).map(move |it| (change, it << 1)))
+        {
+            let is_known = |at: &usize| unknown >> at & 1 == 0;
+            let found = search(8, |at| Ok(is_known(&at).then_some(at >= change)));
+            assert_eq!(found.ok(), (0..change).rfind(is_known).zip((change..8).find(is_known)));
+        }
+    }
+
+    #[test]
+    fn a_rarer_failure_needs_more_runs() {
+        assert_eq!(runs_needed(6, 6), 3);
+        // A rate that is known to be 10% needs 44.
+        assert!((45..70).contains(&runs_needed(6, 60)));
+    }
+
+    #[test]
+    fn a_range_is_of_one_minor_version() {
+        assert_eq!(expand("3.5.9..3.5.11").unwrap(), ["3.5.9", "3.5.10", "3.5.11"]);
+        assert_eq!(expand("../etcd").unwrap(), ["../etcd"]);
+        assert!(
+            ["3.5.0..3.6.1", "3.5.2..3.5.1", "3.5..3.5.4"].iter().all(|it| expand(it).is_err())
+        );
+    }
+}

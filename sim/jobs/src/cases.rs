@@ -1,0 +1,24 @@
+//! The test cases that jobs return: a summary of each run, and of each verdict about a whole job.
+
+use detsim::requests;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::sweep::requests::Table;
+use detsim_results::run_summary::RunSummary;
+
+/// A test case for a verdict that is the whole job's, and no single run's.
+pub fn own_case(name: &str, verdict: Verdict, explanation: String) -> RunSummary {
+    let empty = RunSummary::of(&RunRecord::of(name, 0));
+    RunSummary { verdict, explanation, command: String::new(), ..empty }
+}
+
+/// One line that says how a run has failed.
+pub fn failure_line(summary: &RunSummary) -> String {
+    let RunSummary { scenario, seed, signature, explanation, .. } = summary;
+    let failure = format!("{} {signature}", summary.verdict.name());
+    format!("{} in {scenario} with seed {seed}: {explanation}", failure.trim_end())
+}
+
+/// The table of all requests by all outcomes, for a report of which have occurred.
+pub(crate) fn request_table() -> Table<'static> {
+    Table { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
+}

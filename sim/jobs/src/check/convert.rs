@@ -1,0 +1,129 @@
+//! Converts another tool's history and its verdict into a run record, so that reports can show it.
+//! The record has members and a unit of time only if the file gives them.
+
+use detsim_record::{
+    Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, MemberIndex, OpId,
+    Operation, Outcome, Reply, Source, Time, UNRECORDED,
+};
+
+use detsim::check::{self, Checker};
+use detsim_foreign::objects::{self, End};
+
+/// Describes the source of a history of etcd, and names the operations in its findings by their
+/// `locations`.
+pub fn locate(history: &History, checks: &mut [CheckReport], locations: Vec<String>) -> Source {
+    let mut is_linearizable = true;
+    for finding in checks.iter_mut().flat_map(|report| &mut report.findings) {
+        is_linearizable &= finding.checker != Checker::Linearizability.name();
+        finding.explanation = with_locations(&finding.explanation, &locations);
+    }
+    // A restore begins another history, which one order cannot span.
+    let has_order = !is_linearizable && history.restored.is_empty() && history.imported == 0;
+    let order = has_order.then(|| check::longest_order(history)).flatten();
+    Source { locations, clock: Clock::Nanoseconds, order }
+}
+
+/// Replaces the number in each `op 4 (put …)` by the operation's location.
+fn with_locations(text: &str, locations: &[String]) -> String {
+    let mut parts = text.split("op ");
+    let mut located = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|character: char| character.is_ascii_digit());
+        let number = part[..part.len() - rest.len()].parse::<usize>().ok();
+        let is_name = rest.starts_with(" (") && !located.ends_with(char::is_alphanumeric);
+        match number.and_then(|it| locations.get(it)).filter(|_| is_name) {
+            Some(location) => located.extend([location.as_str(), rest]),
+            None => located.extend(["op ", part]),
+        }
+    }
+    located
+}
+
+/// A violation in another database's history. Its operations are indexes into that history, and it
+/// has no time, until `as_shown` has seen it.
+pub fn finding(violation: objects::Violation) -> Finding {
+    Finding {
+        checker: Checker::Linearizability.name().to_owned(),
+        operations: violation.operations.into_iter().map(|index| OpId(index as u32)).collect(),
+        ..Finding::of(violation.rule, violation.text, Time::ZERO)
+    }
+}
+
+/// Converts another database's history, and numbers the operations in it and in the `report` by
+/// invocation. They keep their original text.
+pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (History, Source) {
+    let clock = clock(&history.operations);
+    let mut sorted: Vec<_> = history.operations.iter().enumerate().collect();
+    sorted.sort_by_key(|(_, operation)| operation.invoked);
+    let mut ids = vec![OpId(0); sorted.len()];
+    for ((index, _), id) in sorted.iter().zip(0..) {
+        ids[*index] = OpId(id);
+    }
+    let operations: Vec<Operation> =
+        sorted.iter().map(|(index, it)| operation(it, ids[*index], clock)).collect();
+    let end = |op: &Operation| if op.completed == Time::NEVER { op.invoked } else { op.completed };
+    for finding in &mut report.findings {
+        finding.operations.iter_mut().for_each(|op| *op = ids[op.0 as usize]);
+        let ends = finding.operations.iter().map(|op| end(&operations[op.0 as usize]));
+        finding.at = ends.max().unwrap_or_default();
+    }
+    let order = (!report.findings.is_empty()).then(|| objects::longest_order(history)).flatten();
+    let source = Source {
+        locations: sorted.iter().map(|(_, operation)| operation.location.clone()).collect(),
+        clock,
+        order: order.map(|order| order.map(|index| ids[index])),
+    };
+    let ended = operations.iter().map(end).max().unwrap_or_default();
+    (History { operations, ended, ..History::default() }, source)
+}
+
+/// Timestamps are shown only if the file has them beside the order of its events, by which it was
+/// judged, and they agree with that order. Porcupine's have no unit.
+fn clock(operations: &[objects::Operation]) -> Clock {
+    let ends = |op: &objects::Operation| [(op.invoked, op.times.0), (op.returned, op.times.1)];
+    let mut events: Vec<(u64, u64)> = operations.iter().flat_map(ends).collect();
+    events.sort_unstable();
+    let is_timed = events.iter().any(|(position, time)| position != time);
+    if is_timed && events.is_sorted_by_key(|(_, time)| time) {
+        Clock::Nanoseconds
+    } else {
+        Clock::Logical
+    }
+}
+
+fn operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operation {
+    let header = Header { revision: UNRECORDED, ..Header::default() };
+    let (invoked, completed) = match clock {
+        Clock::Nanoseconds => operation.times,
+        Clock::Logical => (operation.invoked, operation.returned),
+    };
+    Operation {
+        id,
+        client: ClientId(operation.process),
+        member: MemberIndex(0),
+        invoked: Time(invoked),
+        call: Call::Foreign { what: operation.text.clone() },
+        completed: Time(completed),
+        outcome: match operation.end {
+            End::Done => Some(Outcome::Ok(Reply { header, body: Body::Foreign })),
+            End::Failed => Some(Outcome::Fail(String::new())),
+            End::Unknown => None,
+        },
+        login: None,
+        sequence: Default::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_operations_are_replaced() {
+        let locations = ["line 7".to_owned(), "line 9".to_owned()];
+        assert_eq!(
+            with_locations("op 1 (put \"op 0\"), loop 0 (x), op 2 (get), op 0 (get)", &locations),
+            "line 9 (put \"op 0\"), loop 0 (x), op 2 (get), line 7 (get)"
+        );
+    }
+}

@@ -1,0 +1,297 @@
+//! Checks history files, from this or other tools.
+//!
+//! A file with no checkable operation, or with anything that is not understood, is undecided.
+
+mod convert;
+
+use std::path::{Path, PathBuf};
+
+use detsim::check::{self, Checker, Selection};
+use detsim_campaign::bundle::Bundle;
+use detsim_campaign::criteria::FIELD;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, USAGE, Usage, binary};
+use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
+use detsim_foreign::objects::{self, End, Judgement};
+use detsim_record::words::counted;
+use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict, diagnosis};
+use detsim_reports::page;
+use detsim_reports::story::{self, Detail};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use self::convert::{as_shown, finding, locate};
+
+/// What to check.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// History files, records or bundles of runs, or reports of etcd's robustness tests.
+    pub files: Vec<PathBuf>,
+    /// The initial value of registers and strings, as the history writes it.
+    pub initial: Option<String>,
+}
+
+/// The result of [`check()`].
+#[derive(Debug)]
+pub struct Checked {
+    /// A test case for each file, or for each of its keys.
+    pub cases: Vec<RunSummary>,
+    /// That of the worst verdict. An unreadable file does not stop the other checks, but gives the
+    /// code of a usage error even if they pass.
+    pub exit_code: u8,
+}
+
+/// Checks every file, and announces what was checked and found in each.
+///
+/// # Errors
+///
+/// If the report of a violation cannot be written.
+pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
+    let gate = Gate::of(&context.criteria, None)?;
+    let mut results = Results { context, gate, folder: None, cases: Vec::new() };
+    let assumptions = Assumptions {
+        ignored_fields: context.criteria.accepted(FIELD).map(str::to_owned).collect(),
+        initial: options.initial.clone(),
+    };
+    let mut are_all_read = true;
+    for path in &options.files {
+        match read(context, path, &assumptions) {
+            Ok(imported) => results.judge(path, imported)?,
+            Err(Usage(why)) => {
+                context.monitor.note(&why);
+                results.add_undecided(path, why);
+                are_all_read = false;
+            }
+        }
+    }
+    let worst = worst(&results.cases);
+    let exit_code =
+        if are_all_read || worst > Verdict::Undecided { worst.exit_code() } else { USAGE };
+    Ok(Checked { cases: results.cases, exit_code })
+}
+
+/// Of a bundle, it reads only the record. None of its programs is run.
+fn read(context: &Context, path: &Path, assumptions: &Assumptions) -> Result<Imported, Usage> {
+    if path.extension() != Some("bundle".as_ref()) {
+        return import::read(path, assumptions).map_err(|error| Usage(error.to_string()));
+    }
+    let evidence = Evidence::Run(Box::new(Bundle::read(path, context.registry)?.record));
+    Ok(Imported {
+        format: "detsim",
+        parts: vec![Part { of: String::new(), evidence }],
+        not_understood: Vec::new(),
+        conventions: Vec::new(),
+    })
+}
+
+fn worst(cases: &[RunSummary]) -> Verdict {
+    cases.iter().map(|case| case.verdict).fold(Verdict::Passed, Verdict::max)
+}
+
+/// The results so far.
+struct Results<'a> {
+    context: &'a Context,
+    gate: Gate,
+    /// It is created for the page of the first failure.
+    folder: Option<Folder>,
+    /// One for each part of each file.
+    cases: Vec<RunSummary>,
+}
+
+impl Results<'_> {
+    /// Checks one file and announces the result.
+    fn judge(&mut self, path: &Path, imported: Imported) -> Result<(), Usage> {
+        let context = self.context;
+        let say = |line: String| context.monitor.announce(&line);
+        let Imported { format, parts, not_understood, conventions } = imported;
+        if !not_understood.is_empty() {
+            let why = "nothing was checked: the unsupported input may affect the verdict";
+            say(format!("{}: {format}", shown(path)));
+            not_understood.iter().for_each(|line| say(format!("unsupported  {line}")));
+            say(format!("undecided    {why}\n{}", Verdict::Undecided.name()));
+            self.add_undecided(path, format!("{why}: {}", not_understood.join("; ")));
+            return Ok(());
+        }
+        let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
+        say(format!("{}: {format}, {}", shown(path), counted(operations, "operations")));
+        let is_judged = parts.iter().any(|part| part.evidence.is_judged());
+        let first = self.cases.len();
+        let keys = parts.len();
+        let mut failed = 0;
+        for part in parts {
+            let (mut record, note) = verdict(context, path, format, part, &conventions);
+            self.gate.judge_one(&mut record, &Choice::default());
+            if keys == 1 || record.verdict != Verdict::Passed {
+                checks(&record).into_iter().for_each(say);
+            }
+            if !record.verdict.is_green() {
+                note.iter().for_each(|note| say(format!("note         {note}")));
+                failed += 1;
+                binary::digest().clone_into(&mut record.binary);
+                say(shown(&self.write_page(&record, &again(context, path))?));
+            }
+            if is_judged || !record.verdict.is_green() {
+                self.add(path, &record);
+            }
+        }
+        if keys > 1 {
+            say(format!("checked      {keys} keys: {} passed, {failed} did not", keys - failed));
+        }
+        if !is_judged {
+            let why = "no operation was checked";
+            say(format!("undecided    {why}"));
+            self.add_undecided(path, why.to_owned());
+        }
+        say(worst(&self.cases[first..]).name().to_owned());
+        Ok(())
+    }
+
+    fn add(&mut self, path: &Path, record: &RunRecord) {
+        let command = again(self.context, path);
+        self.context.monitor.run_ended(record, &command);
+        self.cases.push(RunSummary { command, ..RunSummary::of(record) });
+    }
+
+    fn add_undecided(&mut self, path: &Path, reason: String) {
+        let empty = RunRecord::of(&shown(path), 0);
+        self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
+    }
+
+    /// Writes a page and returns its path.
+    fn write_page(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
+        let folder = match &mut self.folder {
+            Some(folder) => folder,
+            none => none.insert(Folder::open(self.context.out.as_deref(), "check")?),
+        };
+        let name = format!("{}.html", folder.free(page_name(record)));
+        folder
+            .put(&name, page::page_with(record, again))
+            .map_err(|error| Usage(format!("{}: {error}", shown(&folder.path().join(name)))))
+    }
+}
+
+/// The lines that say what was checked and found.
+fn checks(record: &RunRecord) -> Vec<String> {
+    let mut lines = Vec::new();
+    lines.extend(record.checked.iter().map(|line| format!("checked      {line}")));
+    lines.extend(record.waivers().iter().map(|line| format!("waived       {line}")));
+    lines.extend(record.not_checked.iter().map(|line| format!("not checked  {line}")));
+    lines.extend(story::findings(record, Detail::Verbose).lines().map(str::to_owned));
+    // Only our own records know their server.
+    if record.source.is_none() {
+        lines.extend(Tally::of([&RunSummary::of(record)]).lines());
+    }
+    if record.verdict == Verdict::Undecided {
+        lines.push(format!("undecided    {}: {}", record.scenario, record.reason));
+    }
+    lines
+}
+
+/// Checks one part of a history and wraps the result in a run record. Also says why another tool
+/// may disagree with a finding, if that is known.
+fn verdict(
+    context: &Context,
+    path: &Path,
+    format: &str,
+    part: Part,
+    conventions: &[Convention],
+) -> (RunRecord, Option<String>) {
+    let Part { of, evidence } = part;
+    let mut reason = "a checker reached its search limit".to_owned();
+    let mut note = None;
+    let (history, internals, checks, source) = match evidence {
+        Evidence::Run(mut run) => {
+            context.criteria.amend(&mut run.policy);
+            return (context.registry.judge(*run), None);
+        }
+        Evidence::Recorded { history, internals, checkers, locations } => {
+            let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
+            checks.extend(context.registry.check(&history, internals.as_deref()));
+            let source = locate(&history, &mut checks, locations);
+            (*history, internals, checks, source)
+        }
+        Evidence::Values(history) => {
+            let mut report = report(&history);
+            let is_violated = !report.findings.is_empty();
+            match is_violated.then(|| import::dissent(conventions, &history)).flatten() {
+                Some(Dissent::Undecided(why)) => {
+                    (report.findings, report.undecided, reason) = (Vec::new(), true, why);
+                }
+                Some(Dissent::Note(why)) => note = Some(why),
+                None => {}
+            }
+            let (history, source) = as_shown(&history, &mut report);
+            (history, None, vec![report], source)
+        }
+    };
+    let findings: Vec<Finding> =
+        checks.iter().flat_map(|report| report.findings.iter().cloned()).collect();
+    let is_open = checks.iter().any(|report| report.undecided);
+    let least = if is_open { Verdict::Undecided } else { Verdict::Passed };
+    let gather = |lines: fn(&CheckReport) -> &Vec<String>| -> Vec<String> {
+        let named = |report: &CheckReport| {
+            lines(report).iter().map(|line| report.named(line)).collect::<Vec<_>>()
+        };
+        checks.iter().flat_map(named).collect()
+    };
+    let name = path.file_name().map_or_else(|| shown(path), |it| it.to_string_lossy().into());
+    let name = if of.is_empty() { name } else { format!("{name} key {of}") };
+    let mut record = RunRecord {
+        world: format.to_owned(),
+        verdict: least,
+        findings,
+        reason: if is_open { reason } else { String::new() },
+        simulated_ns: history.ended.0,
+        operations: history.operations.len() as u64,
+        checked: gather(|report| &report.checked),
+        not_checked: gather(|report| &report.not_checked),
+        checks,
+        source: Some(source),
+        history,
+        internals: internals.map_or_else(Internals::default, |internals| *internals),
+        ..RunRecord::of(&name, 0)
+    };
+    diagnosis::rank(&mut record);
+    (record, note)
+}
+
+/// Checks another database's history for linearizability.
+fn report(history: &objects::History) -> CheckReport {
+    let judgement = objects::judge(history, objects::STEPS_MAX);
+    let count = history.operations.iter().filter(|operation| operation.end == End::Done).count();
+    let operations = counted(count, "operations");
+    let mut report = CheckReport {
+        checker: Checker::Linearizability.name().to_owned(),
+        ..CheckReport::default()
+    };
+    match judgement {
+        Judgement::Linearizable if count == 0 => {}
+        Judgement::Linearizable => report.checked.push(format!("{operations} linearizable")),
+        Judgement::Undecided => {
+            report.undecided = true;
+            report.not_checked.push(format!(
+                "whether {count} operations are linearizable: {} search steps were not enough to \
+                 decide",
+                objects::STEPS_MAX
+            ));
+        }
+        Judgement::NotLinearizable(violations) => {
+            report.checked.push(format!("{operations} checked for linearizability"));
+            violations.into_iter().for_each(|violation| report.add(finding(violation)));
+        }
+    }
+    report
+}
+
+/// A file name with unsafe characters replaced.
+fn page_name(record: &RunRecord) -> String {
+    let keep = |c: char| if c.is_alphanumeric() || c == '.' { c } else { '-' };
+    record.scenario.chars().map(keep).collect()
+}
+
+fn again(context: &Context, path: &Path) -> String {
+    context.command(&["check", &shown(path)], &context.criteria.arguments())
+}

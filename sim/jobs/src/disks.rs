@@ -1,0 +1,83 @@
+//! Describes the members' disks, for benchmarks and rehearsals.
+
+use std::path::Path;
+use std::time::Duration;
+
+use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
+use detsim::language::ast::{Action, Statement, Target};
+use detsim::language::value::{ValueType, meant, words};
+use detsim::measure::disk::{self, Syncs};
+use detsim_campaign::Usage;
+use detsim_campaign::paths::shown;
+
+use crate::settings::{self, ANY, Legal};
+
+/// What a sync takes unless an option says otherwise.
+const USUAL_SYNC: (Duration, Duration) = (Duration::from_micros(300), Duration::from_micros(1_500));
+
+const LIMITS: [Legal; 4] = [
+    ("iops", ValueType::Count, 1..=u64::MAX),
+    ("bandwidth", ValueType::Size, 1..=u64::MAX),
+    ("throttle", ValueType::Words(&words(&Throttling::WORDS)), ANY),
+    ("requests-per-sync", ValueType::Count, 1..=100),
+];
+
+/// The disk of each member. The default is a fast disk without limits.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Disk {
+    /// The least and the greatest latency of a sync.
+    pub sync: Option<(Duration, Duration)>,
+    /// The limits of the statement `disk ... usual`, such as `iops=3000`. A word that is no such
+    /// setting names a file for [`read_syncs`].
+    pub settings: Vec<String>,
+}
+
+impl Disk {
+    /// Its model. Of 10,000 syncs, `tail` take twice as long.
+    pub(crate) fn model(&self, tail: Option<u32>) -> Result<DiskModel, Usage> {
+        let wrong = |why: &str| Err(Usage(format!("--disk: {why}")));
+        let (file, limits) = settings::read("--disk", &self.settings, &LIMITS)?;
+        let sync = match file {
+            Some(_) if self.sync.is_some() => return wrong("give either a file or --sync"),
+            Some(file) => Some(SyncTime::Percentiles(read_syncs(Path::new(file))?.percentiles)),
+            None => self.sync.or(tail.map(|_| USUAL_SYNC)).map(|(low, high)| {
+                SyncTime::Between(OperationTime {
+                    min_ns: low.as_nanos() as u64,
+                    max_ns: high.as_nanos() as u64,
+                    tail_per_10k: tail.unwrap_or(0),
+                    ns_per_kib: 0,
+                })
+            }),
+        };
+        let model = DiskModel {
+            sync,
+            bandwidth: limits.number("bandwidth"),
+            iops: limits.number("iops"),
+            throttle: limits.words("throttle").first().and_then(|it| meant(&Throttling::WORDS, it)),
+            requests_per_sync: limits.number("requests-per-sync"),
+        };
+        if model.throttle.is_some() && model.iops.or(model.bandwidth).is_none() {
+            return wrong("`throttle=` needs `iops=` or `bandwidth=`");
+        }
+        if model.requests_per_sync.is_some() && model.iops.is_none() {
+            return wrong("`requests-per-sync=` needs `iops=`");
+        }
+        Ok(model)
+    }
+}
+
+/// Reads the measurements of a real disk.
+///
+/// # Errors
+///
+/// If the file is neither fio's JSON nor a page of etcd's metrics.
+pub fn read_syncs(file: &Path) -> Result<Syncs, Usage> {
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    text.and_then(|text| disk::read(&text)).map_err(|why| Usage(format!("{}: {why}", shown(file))))
+}
+
+/// The statement that gives all members such a disk; `None` if the model says nothing.
+pub fn usual_disks(model: DiskModel) -> Option<String> {
+    let is_described = model != DiskModel::default();
+    is_described.then(|| Statement::Do(Action::UsualDisk(vec![Target::All], model)).to_string())
+}

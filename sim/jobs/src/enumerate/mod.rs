@@ -1,0 +1,410 @@
+//! Crashes a member at each disk operation of a scenario in turn. Operations
+//! are those that modify or sync any of a member's files, in device order. A crash point is one
+//! operation of one member with one kind of crash: a kill after it, a power loss after it, or a
+//! power loss halfway through it, which may tear a write.
+//!
+//! Each point runs the same script with a `kill-at` line added before anything starts, so a failure
+//! is saved as an ordinary plan. Up to the crash, the run is identical to the crash-free run. Data
+//! loss is detected by the script's checkers and by comparison with the crash-free run. A plan
+//! replay lacks that comparison; to reproduce its findings, enumerate the single point.
+#![allow(clippy::disallowed_types, reason = "points per second are of real time")]
+
+mod scripts;
+
+use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
+
+use detsim::check::{self, Uninterrupted};
+use detsim::fault::{CrashPoint, CrashTrigger, Side};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Line, Statement, Target};
+use detsim::language::value::show_duration;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{Job, Keep, draw, inspect, run_in};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
+use detsim_campaign::progress::Goal;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Conclusion, Context, Usage};
+use detsim_record::{FaultKind, LastingFault, MemberIndex, RunRecord, Time, Verdict};
+use detsim_results::run_summary::RunSummary;
+
+use self::scripts::ScriptOperations;
+use crate::cases::own_case;
+
+/// What to enumerate.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// A scenario's name or file.
+    pub scenario: String,
+    /// The seed.
+    pub seed: u64,
+    /// The members or applications to crash. A member brings the applications on its host. If it
+    /// is empty, all crash in turn.
+    pub members: Vec<String>,
+    /// How a member crashes.
+    pub ending: Vec<CrashKind>,
+    /// At which of its disk operations it does so.
+    pub at: Operations,
+    /// No run starts after this time. The renames, removals and syncs of scripts are tried first.
+    pub budget: Option<Duration>,
+    /// How long a member stays down.
+    pub restart: Duration,
+}
+
+impl Options {
+    /// Every crash point of a scenario, with seed 1.
+    pub fn new(scenario: &str) -> Options {
+        Options {
+            scenario: scenario.to_owned(),
+            seed: 1,
+            members: Vec::new(),
+            ending: CrashKind::ALL.to_vec(),
+            at: Operations::Every(NonZeroU32::MIN),
+            budget: None,
+            restart: Duration::from_millis(200),
+        }
+    }
+}
+
+/// Some of a member's disk operations, which are counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operations {
+    /// The first, and every nth after it.
+    Every(NonZeroU32),
+    /// The one with this number.
+    Only(u32),
+}
+
+/// The result of an enumeration.
+#[derive(Debug, Default)]
+pub struct Enumerated {
+    /// The run of each crash point that was tried.
+    pub runs: Vec<RunSummary>,
+    /// How many crash points were selected.
+    pub points: usize,
+    /// How many had no effect, because the script had healed all faults by then.
+    pub healed: usize,
+    /// The real time that the runs took.
+    pub took: Duration,
+    /// An undecided test case, if no crash point was selected.
+    pub empty: Option<RunSummary>,
+    /// The exit code and the directory.
+    pub conclusion: Conclusion,
+}
+
+/// How a member crashes at an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CrashKind {
+    /// The process is killed after the operation.
+    Kill,
+    /// The host loses power after the operation.
+    Power,
+    /// The host loses power halfway through the operation.
+    Torn,
+    /// Only for applications: like `power`, but all names survive, and no unsynced data.
+    Names,
+}
+
+impl CrashKind {
+    /// All kinds.
+    pub const ALL: [CrashKind; 4] =
+        [CrashKind::Kill, CrashKind::Power, CrashKind::Torn, CrashKind::Names];
+
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            CrashKind::Kill => "kill",
+            CrashKind::Power => "power",
+            CrashKind::Torn => "torn",
+            CrashKind::Names => "names",
+        }
+    }
+
+    /// How a sentence about the interrupted operation begins.
+    fn sentence(self) -> &'static str {
+        match self {
+            CrashKind::Kill => "The script was killed after",
+            CrashKind::Power | CrashKind::Names => "The power failed after",
+            CrashKind::Torn => "The power failed during",
+        }
+    }
+
+    /// The crash point that crashes a member at disk operation `count`, counted from 1.
+    fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
+        let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
+        let power = self != CrashKind::Kill;
+        let names_only = self == CrashKind::Names;
+        CrashPoint {
+            side,
+            occasion: CrashTrigger::Disk,
+            count,
+            power,
+            names_only,
+            back: Some(back),
+        }
+    }
+}
+
+/// A crash point: a member, a disk operation and a kind of crash.
+struct Point<'a> {
+    member: &'a str,
+    at: u32,
+    ending: CrashKind,
+    /// The scenario with the `kill-at` line added.
+    scenario: Loaded,
+}
+
+impl Point<'_> {
+    /// The command that runs only this point.
+    fn command(&self, context: &Context, options: &Options, choice: &Choice) -> String {
+        let settings = [
+            ("--seed", options.seed.to_string()),
+            ("--members", self.member.to_owned()),
+            ("--ending", self.ending.name().to_owned()),
+            ("--at", self.at.to_string()),
+            ("--restart", show_duration(options.restart)),
+        ];
+        let words = settings.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+        let words = Vec::from_iter(words.chain(choice.arguments_for(&self.scenario)));
+        context.command(&["enumerate", &options.scenario], &words)
+    }
+}
+
+/// Runs a scenario once for every point.
+///
+/// # Errors
+///
+/// If the scenario cannot be read or does not pass unmodified, or an option names nothing in it.
+pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usage> {
+    let seed = options.seed;
+    let scenario = context.library().one(&options.scenario)?;
+    let choice = context.choose(&scenario)?;
+    choice.require_deterministic("enumerate")?;
+    let choice = choice.of(&scenario.name).with_checkpoints();
+    let scenario = draw(&choice, &scenario, seed)?.into_owned();
+    let gate = Gate::of(&context.criteria, Some(&scenario))?;
+    let whole = uninterrupted(&scenario, options, &choice)?;
+    let scenario = with_heal(scenario, &whole);
+    let operations = operations(&scenario, options, &choice)?;
+    let listed = Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}")));
+    let name = &scenario.name;
+    let listed = listed.join(", ");
+    context.monitor.announce(&format!("{name} with seed {seed}: disk operations of {listed}"));
+    let mut points = points(&scenario, &operations, options);
+    let scripted = ScriptOperations::of(&whole);
+    points.sort_by_key(|point| scripted.rank(point.member, point.at));
+    if let (Operations::Only(at), true) = (options.at, points.is_empty()) {
+        return Err(Usage(format!("--at: there is no disk operation {at}")));
+    }
+
+    let campaign = Campaign::open(context, "enumerate", gate)?;
+    let mut done = Enumerated { points: points.len(), ..Enumerated::default() };
+    let began = Instant::now();
+    let reference = Uninterrupted::new(&whole);
+    let compared = |point: &Point<'_>| {
+        let mut record = run_in(&choice, &point.scenario, seed);
+        compare(&reference, &mut record);
+        record
+    };
+    let goal = Goal { runs: Some(points.len() as u64), time: options.budget, least: 1 };
+    let work = |point| (point, compared(point));
+    campaign.run_each(points.iter(), goal, work, |(point, record)| {
+        done.healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(&record));
+        let command = point.command(context, options, &choice);
+        let mut summary = RunSummary { command, ..RunSummary::of(&record) };
+        if summary.has_failed() {
+            if let Some(what) = scripted.describe(point.member, point.at) {
+                summary.explanation.insert_str(0, &format!("{} {what}. ", point.ending.sentence()));
+            }
+            save(context, &campaign.folder, &record, &mut summary);
+        }
+        campaign.show_run(&record, &choice, &summary.command);
+        done.runs.push_mut(summary).verdict
+    });
+    done.took = began.elapsed();
+    // What is demanded, is demanded of the scenario and not of each point.
+    let rename = |run: &mut RunSummary| std::mem::replace(&mut run.scenario, name.clone());
+    let own_names = Vec::from_iter(done.runs.iter_mut().map(rename));
+    let worst = campaign.gate.judge(&mut done.runs, &choice);
+    for (run, own) in done.runs.iter_mut().zip(own_names).filter(|(run, _)| run.overruled.is_none())
+    {
+        run.scenario = own;
+    }
+    let nothing = "No crash point was selected.".to_owned();
+    done.empty = points.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
+    let code = done.empty.as_ref().map_or(worst, |case| case.verdict).exit_code();
+    Ok(Enumerated { conclusion: campaign.finish(code), ..done })
+}
+
+/// Saves a failed run. Its plan replays it, unless only the comparison with the crash-free run has
+/// found something.
+fn save(context: &Context, folder: &Folder, record: &RunRecord, summary: &mut RunSummary) {
+    let name = folder.name(record);
+    if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
+        let plan = folder.path().join(format!("{name}.plan"));
+        summary.command = context.command(&["replay", &shown(&plan)], &[]);
+    }
+    folder.note(folder.keep(&name, record, summary));
+}
+
+/// The enumerated crash point. The scenario's own ones come after it.
+fn crash_point(record: &RunRecord) -> Option<&LastingFault> {
+    record.history.facts().faults.of_kind(FaultKind::CrashPoint).next()
+}
+
+/// Whether the point's crash happened.
+fn has_crashed(record: &RunRecord) -> bool {
+    crash_point(record).is_some_and(|point| point.ended_in_crash)
+}
+
+/// Compares a point's run with the crash-free run, and adds any findings.
+fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
+    if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
+        return;
+    }
+    let until = crash_point(record).map_or(Time::NEVER, |point| point.to);
+    let found = reference.compare(record, until);
+    // The comparison is a check, also of a script that has none.
+    record.is_vacuous = false;
+    record.findings.extend(found);
+    detsim_record::diagnosis::rank(record);
+}
+
+/// Runs the unmodified scenario, which must pass.
+fn uninterrupted(
+    scenario: &Loaded,
+    options: &Options,
+    choice: &Choice,
+) -> Result<RunRecord, Usage> {
+    let record = run_in(choice, scenario, options.seed);
+    if !record.verdict.is_green() {
+        let why = match record.reason.as_str() {
+            "" => record.signature.clone(),
+            reason => reason.to_owned(),
+        };
+        let what =
+            format!("{} with seed {} must pass without a crash", scenario.name, options.seed);
+        return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
+    }
+    Ok(record)
+}
+
+/// Adds a `heal` before the closing `converge` of a scenario whose run had no fault. It has no use
+/// for one by itself, but a crash point must be disarmed before recovery can be checked.
+fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
+    let heal = Some(Statement::Do(Action::Heal(None)));
+    let facts = whole.history.facts();
+    let lines = &mut scenario.script.lines;
+    let is_step = |line: &Line| {
+        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
+    };
+    if let Some(last) = lines.iter().rposition(is_step)
+        && matches!(lines[last].statement, Some(Statement::Converge { .. }))
+        && lines.iter().all(|line| line.statement != heal)
+        && facts.faults.lasting.is_empty()
+        && facts.processes.downtimes.is_empty()
+    {
+        lines.insert(last, Line { statement: heal, ..Line::default() });
+    }
+    scenario
+}
+
+/// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
+fn operations(
+    scenario: &Loaded,
+    options: &Options,
+    choice: &Choice,
+) -> Result<Vec<(String, u64)>, Usage> {
+    let lines = &scenario.script.lines;
+    let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
+    let healed = lines.iter().position(heals).unwrap_or(lines.len());
+    let until_healed = scenario.with_script(Script { lines: lines[..healed].to_vec() });
+    let job = Job { scenario: &until_healed, seed: options.seed };
+    let (record, counts): (_, Vec<u64>) = inspect(&job, choice, Keep::Nothing, |world, members| {
+        (0..members).map(|member| world.disk(MemberIndex(member)).changes).collect()
+    });
+    let names: Vec<String> = record.history.members.into_iter().map(|name| name.0).collect();
+    if let Some(unknown) = options.members.iter().find(|name| !names.contains(name)) {
+        let meant = detsim::language::did_you_mean(unknown, names.iter().map(String::as_str));
+        return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
+    }
+    let counted = names.into_iter().zip(counts);
+    let is_named = |name: &str| options.members.iter().any(|it| it == name);
+    // The number of `--at` is that of one process's operation.
+    let is_brought = |app: &String| {
+        matches!(options.at, Operations::Every(_))
+            && scenario.script.statements().any(|(_, it)| {
+                matches!(it, Statement::App { name, settings }
+                if name == app && settings.text("on").is_some_and(is_named))
+            })
+    };
+    let is_selected =
+        |name: &String| options.members.is_empty() || is_named(name) || is_brought(name);
+    Ok(counted.filter(|(name, _)| is_selected(name)).collect())
+}
+
+/// The crash points that the command selects.
+fn points<'a>(
+    scenario: &Loaded,
+    operations: &'a [(String, u64)],
+    options: &Options,
+) -> Vec<Point<'a>> {
+    let mut points = Vec::new();
+    for (member, count) in operations {
+        // A script renames a file once, so a random loss would often miss that. A server does it
+        // again and again.
+        let mut statements = scenario.script.statements();
+        let is_app =
+            statements.any(|it| matches!(it.1, Statement::App { name, .. } if name == member));
+        let endings = options.ending.iter().filter(|it| is_app || **it != CrashKind::Names);
+        let is_selected = |at: &u32| match options.at {
+            Operations::Every(step) => (at - 1) % step == 0,
+            Operations::Only(only) => *at == only,
+        };
+        for at in (1..=*count as u32).filter(is_selected) {
+            points.extend(endings.clone().map(|&ending| {
+                let scenario = with_end(scenario, member, at, ending, options.restart);
+                Point { member, at, ending, scenario }
+            }));
+        }
+    }
+    points
+}
+
+/// The scenario with a point's `kill-at` line.
+fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
+    let crash_point =
+        Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
+    let mut script = scenario.script.clone();
+    let declares = |line: &Line| {
+        matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })
+            if name == member)
+    };
+    let declared = script.lines.iter().position(declares).unwrap_or(0);
+    let rest = Script { lines: script.lines.split_off(declared) };
+    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_before_all(line)).lines);
+    let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
+    let name = format!("{base}@{member}-{at}-{}", ending.name());
+    Loaded { name, script, ..scenario.clone() }
+}
+
+/// Whether a line comes before any process is started.
+fn is_before_all(line: &Line) -> bool {
+    matches!(
+        line.statement,
+        None | Some(
+            Statement::Needs(_)
+                | Statement::Seed(_)
+                | Statement::From(_)
+                | Statement::Option(_)
+                | Statement::Cluster { .. }
+                | Statement::Member { .. }
+                | Statement::App { .. }
+        )
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! Tests of crash points, in the loop world.
+
+use super::*;
+use detsim::run::Registry;
+use detsim_campaign::job::simulate;
+
+fn scenario(text: &str) -> Loaded {
+    Loaded::read("a/b", text, Registry::BUILT_IN).expect("it is legal")
+}
+
+fn options() -> Options {
+    Options::new("a/b")
+}
+
+const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\
+                          workload register clients=2 rate=10/s keys=1\nrun 2s\nheal\n\
+                          converge within=10s\ncheck all\n";
+
+#[test]
+fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
+    let back = Duration::from_secs(1);
+    let point = with_end(&scenario(SCRIPT), "n1", 7, CrashKind::Torn, back);
+    assert_eq!(point.name, "a/b@n1-7-torn");
+    let text = point.script.to_string();
+    let lines: Vec<&str> = text.lines().collect();
+    assert_eq!(
+        lines[2..5],
+        ["cluster n1", "kill-at n1 within=disk count=7 power back=1s", "start all"]
+    );
+}
+
+#[test]
+fn each_operation_of_each_member_is_a_point_for_each_ending() {
+    let scenario = scenario(SCRIPT);
+    let options = options();
+    let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
+    let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
+    assert_eq!(name, "n1");
+    assert!(*count > 10, "a start and a put take more than {count} operations");
+    let points = points(&scenario, &counted, &options);
+    assert_eq!(points.len() as u64, 3 * count);
+    let fewer = Options {
+        at: Operations::Every(NonZeroU32::new(4).unwrap()),
+        ending: vec![CrashKind::Kill],
+        ..options
+    };
+    let points = super::points(&scenario, &counted, &fewer);
+    assert_eq!(points.len() as u64, count.div_ceil(4));
+}
+
+#[test]
+fn the_command_of_a_point_names_only_that_point() {
+    let counted = vec![("n1".to_owned(), 40)];
+    let all = points(&scenario(SCRIPT), &counted, &options());
+    assert_eq!(all[100].scenario.name, "a/b@n1-34-power");
+    assert_eq!(
+        all[100].command(&Context::default(), &options(), &Choice::default()),
+        "detsim enumerate a/b --seed 1 --members n1 --ending power --at 34 --restart 200ms"
+    );
+    let alone = Options { ending: vec![CrashKind::Power], at: Operations::Only(34), ..options() };
+    let [point] = &points(&scenario(SCRIPT), &counted, &alone)[..] else { panic!("one point") };
+    assert_eq!(point.scenario.name, all[100].scenario.name);
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn members_crash_and_restart_at_every_point() {
+    let scenario = scenario(SCRIPT);
+    let options = options();
+    let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
+    let whole = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let reference = Uninterrupted::new(&whole);
+    let mut crashed = 0;
+    for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
+        let mut record = simulate(&point, 1);
+        compare(&reference, &mut record);
+        assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
+        let starts = record.history.facts().processes.starts(detsim_record::MemberIndex(0)).count();
+        assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
+        crashed += usize::from(has_crashed(&record));
+    }
+    assert!(crashed > 100, "only {crashed} points come before healing");
+}
+
+#[test]
+fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
+    let scenario = scenario(SCRIPT);
+    let options = options();
+    let whole = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let point = with_end(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
+    let mut record = simulate(&point, 1);
+    for sample in &mut record.internals.samples {
+        sample.revision = 1;
+    }
+    assert_eq!(record.verdict, Verdict::Passed);
+    compare(&Uninterrupted::new(&whole), &mut record);
+    assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
+    assert_eq!(record.signature, "uninterrupted/key-differs");
+}
+
+#[test]
+fn an_unknown_member_is_reported_with_a_suggestion() {
+    let options = Options { members: vec!["n11".to_owned()], ..options() };
+    let Usage(text) =
+        operations(&scenario(SCRIPT), &options, &Choice::default()).expect_err("there is no n11");
+    assert_eq!(text, "--members: there is no member `n11`; did you mean `n1`?");
+}

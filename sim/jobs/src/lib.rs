@@ -1,0 +1,43 @@
+//! Each job of detsim as a function. It takes a [`Context`] and plain options, writes its reports
+//! into a directory, and returns its results. Nothing here parses a command line or prints: a job
+//! shows its progress through the context's `Monitor`.
+//!
+//! ```
+//! use detsim_jobs::{Context, Seeds, sweep};
+//!
+//! # fn main() -> Result<(), detsim_jobs::Usage> {
+//! let out = std::env::temp_dir().join(format!("detsim-jobs-{}", std::process::id()));
+//! let context = Context { out: Some(out), ..Context::default() };
+//! let options = sweep::Options { seeds: Some(Seeds::up_to(2)), ..sweep::Options::default() };
+//!
+//! let swept = sweep::sweep(&context, &options)?;
+//! assert_eq!(swept.results.runs.len(), 2);
+//! assert_eq!(swept.conclusion.exit_code, 0);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A run that fails is a result. [`Usage`] is the error of a job that cannot do its work.
+
+pub mod bench;
+pub mod bisect;
+pub mod cases;
+pub mod check;
+pub mod disks;
+pub mod enumerate;
+pub mod merge;
+pub mod nightly;
+pub mod planted;
+pub mod rehearse;
+mod repeat;
+pub mod replay;
+pub mod run;
+pub mod serve;
+mod settings;
+pub mod shrink;
+pub mod sweep;
+
+pub use detsim_campaign::criteria::Criteria;
+pub use detsim_campaign::progress::Monitor;
+pub use detsim_campaign::seeds::Seeds;
+pub use detsim_campaign::{Conclusion, Context, Usage};

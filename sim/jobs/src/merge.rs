@@ -1,0 +1,59 @@
+//! Combines the shards of a sweep or of a nightly run.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use detsim_campaign::demands::{Demands, Gate};
+use detsim_campaign::folder::{Folder, copy_tree};
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Campaign, Context, Usage};
+
+use crate::nightly::{self, ArchiveOptions, Nights};
+use crate::sweep::{self, Swept};
+
+/// What the shards were parts of.
+pub enum Merged {
+    /// A sweep.
+    Sweep(Box<Swept>),
+    /// A night, which is now in the archive.
+    Night(Box<Nights>),
+}
+
+/// Combines the shards in `folders` into the result that a single machine would have had. Only
+/// the shards of a night use the `archive`.
+///
+/// # Errors
+///
+/// If a folder holds no sweep, or the sweeps do not belong together.
+pub fn merge(
+    context: &Context,
+    folders: &[PathBuf],
+    archive: &ArchiveOptions,
+) -> Result<Merged, Usage> {
+    if let Some(other) = folders.iter().find(|folder| !folder.is_dir()) {
+        return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));
+    }
+    let folder = Folder::open(context.out.as_deref(), "sweep")?;
+    let mut recorder = sweep::SweepRecorder::merged(folders, folder)?;
+    let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
+    recorder.head.demands.add(Demands::new(&context.criteria, scenarios)?);
+    // What is left are the files of failed runs.
+    let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
+    let into = recorder.folder.path();
+    for from in folders {
+        let fail = |error| Usage(format!("cannot copy {}: {error}", shown(from)));
+        let from = from.canonicalize().map_err(fail)?;
+        let into = into.canonicalize().map_err(fail)?;
+        if into.starts_with(&from) {
+            return Err(Usage(format!("--out: {} is within a shard's folder", shown(&into))));
+        }
+        copy_tree(&from, &into, &own).map_err(fail)?;
+    }
+    let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
+    let campaign = Campaign::new(context.workers(), recorder.folder.clone(), gate);
+    if folders.iter().any(|folder| nightly::is_shard(folder)) {
+        let nights = nightly::merge(context, folders, recorder, archive, &campaign)?;
+        return Ok(Merged::Night(Box::new(nights)));
+    }
+    Ok(Merged::Sweep(Box::new(recorder.conclude(&campaign))))
+}

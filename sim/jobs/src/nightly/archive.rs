@@ -1,0 +1,341 @@
+//! The archive of nightly runs. Each night's figures and failures are one JSON file in `nights/`.
+//! The results of single runs are in an embedded database, which only `detsim replay` reads.
+//!
+//! A database that cannot be opened is moved aside and replaced. If a night cannot be read, the
+//! archive is refused and left unchanged.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use detsim_campaign::Usage;
+use detsim_campaign::folder::write;
+use detsim_campaign::paths::{shown, tidy_path};
+use detsim_campaign::progress::Monitor;
+use detsim_record::words::and;
+use detsim_reports::sweep::results::SeedResult;
+use detsim_results::nights::Night;
+use serde::{Deserialize, Serialize};
+use sled::Db;
+
+const NIGHTS: &str = "nights";
+const SEEDS: &str = "seeds";
+/// The database's cache. Runs are seldom read, and sled's default would keep a gigabyte of them.
+const CACHE_BYTES: u64 = 1 << 20;
+
+/// A night's file. The `night.json` of its report has this form too.
+#[derive(Serialize, Deserialize)]
+struct Stored<N> {
+    night: N,
+}
+
+/// A value of the database.
+#[derive(Serialize, Deserialize)]
+struct StoredRun {
+    /// The seed does not tell the night, because a plan runs with its own seed in each. Older
+    /// archives lack this.
+    night: Option<u64>,
+    #[serde(flatten)]
+    run: SeedResult,
+}
+
+/// The archive, locked. Numeric keys are big-endian, so that they iterate in numeric order.
+pub struct Archive {
+    folder: PathBuf,
+    database: Db,
+    /// All nights, oldest first.
+    pub nights: Vec<Night>,
+    /// A remark for the report, if a damaged database was replaced.
+    pub repair: Option<String>,
+    _lock: File,
+}
+
+impl Archive {
+    /// Opens the archive in a folder, creating or repairing it if needed.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be created, read or locked.
+    pub fn open(folder: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
+        let fail = |error: io::Error| fail(folder, &error);
+        let lock = lock(folder, monitor).map_err(fail)?;
+        let nights = Archive::read(folder)?;
+        fs::create_dir_all(folder.join(NIGHTS)).map_err(fail)?;
+        if !folder.join(".gitignore").exists() {
+            write(&folder.join(".gitignore"), "*\n").map_err(fail)?;
+        }
+        let mut repair = None;
+        let database = match open_database(folder) {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                let aside = move_database_aside(folder).map_err(fail)?;
+                repair = Some(format!(
+                    "the archive's database of single runs was damaged, and was moved to {aside}"
+                ));
+                open_database(folder).map_err(fail)?
+            }
+            opened => opened.map_err(fail)?,
+        };
+        Ok(Archive { folder: folder.to_owned(), database, nights, repair, _lock: lock })
+    }
+
+    /// Reads all nights, oldest first. It takes no lock, so many shards can read at once.
+    ///
+    /// # Errors
+    ///
+    /// If the folder is not an archive of this format, or a night cannot be read.
+    pub fn read(folder: &Path) -> Result<Vec<Night>, Usage> {
+        let fail = |error: io::Error| fail(folder, &error);
+        require_archive(folder).map_err(fail)?;
+        let mut nights = Vec::new();
+        let mut unreadable = String::new();
+        for number in night_numbers(folder).map_err(fail)? {
+            let file = file_of(folder, number);
+            match parse_night(&fs::read(&file).map_err(fail)?, number) {
+                Ok(night) => nights.push(night),
+                Err(why) => unreadable += &format!("  {} {why}\n", shown(&file)),
+            }
+        }
+        if unreadable.is_empty() {
+            return Ok(nights);
+        }
+        Err(Usage(format!(
+            "the archive in {} cannot be read:\n{unreadable}\
+             Nothing was run or changed. What you can do:\n  \
+             put back an earlier copy of the folder, such as last night's cache, or\n  \
+             replace each of these files with the night.json of that night's report, or\n  \
+             remove them, to go on without those nights and their failures",
+            shown(folder)
+        )))
+    }
+
+    /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of nights
+    /// before `oldest`, if that is given.
+    ///
+    /// # Errors
+    ///
+    /// If the archive cannot be written, or `runs` fails.
+    pub fn keep(
+        &self,
+        night: &Night,
+        runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
+        oldest: Option<&Night>,
+    ) -> Result<(), Usage> {
+        let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
+        let mut written = write(&file_of(&self.folder, night.number), json);
+        runs(&mut |run| {
+            if written.is_ok() {
+                written = self.put_run(night.number, run);
+            }
+        })?;
+        let kept = written.and_then(|()| {
+            oldest.map_or(Ok(()), |oldest| self.remove_runs(oldest))?;
+            Ok(self.database.flush().map(drop)?)
+        });
+        kept.map_err(|error| fail(&self.folder, &error))
+    }
+
+    fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
+        let (seed, scenario) = run.summary.key();
+        let key = key(seed, scenario);
+        // These would be most of the archive, and only the night's report needs them.
+        let (requests, obligations) = Default::default();
+        let mut kept = SeedResult { requests, obligations, ..run };
+        if !kept.summary.has_failed() {
+            kept.script.clear();
+        }
+        let value = serde_json::to_vec(&StoredRun { night: Some(night), run: kept })?;
+        self.database.open_tree(SEEDS)?.insert(key, value)?;
+        Ok(())
+    }
+
+    fn remove_runs(&self, before: &Night) -> io::Result<()> {
+        let seeds = self.database.open_tree(SEEDS)?;
+        for entry in seeds.range(..before.first_seed.to_be_bytes()) {
+            let (key, value) = entry?;
+            let night = serde_json::from_slice(&value).ok().and_then(|run: StoredRun| run.night);
+            if night < Some(before.number) {
+                seeds.remove(key)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The zeros keep the layout of version 0.2.0, which numbered variations of a seed there.
+fn key(seed: u64, scenario: &str) -> Vec<u8> {
+    [&seed.to_be_bytes()[..], &[0; 8], scenario.as_bytes()].concat()
+}
+
+/// The latest run of a scenario with a seed in the archive in `folder`, and its night.
+///
+/// # Errors
+///
+/// If the archive has no such run, or cannot be read.
+pub fn find_run(
+    folder: &Path,
+    scenario: &str,
+    seed: u64,
+    monitor: &dyn Monitor,
+) -> Result<(Night, SeedResult), Usage> {
+    let nights = Archive::read(folder)?;
+    if nights.is_empty() {
+        return Err(Usage(format!("{} holds no archived night", shown(folder))));
+    }
+    let runs = runs_of_seed(folder, seed, monitor).map_err(|error| fail(folder, &error))?;
+    let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
+    let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
+    let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
+    let why = match (matching.max_by_key(|stored| stored.night), by_seed) {
+        (Some(StoredRun { night: number, run }), _) => {
+            let numbered = |number| nights.iter().find(|night| night.number == number);
+            match number.map_or(by_seed, numbered) {
+                Some(night) => return Ok((night.clone(), run.clone())),
+                None => "the file of its night was removed".to_owned(),
+            }
+        }
+        (None, _) if !runs.is_empty() => {
+            format!("that seed ran only {}", and(runs.iter().map(name).collect()))
+        }
+        (None, Some(night)) => format!("night {} did not run it, or it was not kept", night.number),
+        (None, None) => "no night has had that seed".to_owned(),
+    };
+    Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(folder))))
+}
+
+/// The runs of all scenarios with a seed.
+fn runs_of_seed(folder: &Path, seed: u64, monitor: &dyn Monitor) -> io::Result<Vec<StoredRun>> {
+    let _lock = lock(folder, monitor)?;
+    let seeds = open_database(folder)?.open_tree(SEEDS)?;
+    let values = seeds.scan_prefix(key(seed, "")).values();
+    values.map(|value| Ok(serde_json::from_slice(&value?)?)).collect()
+}
+
+/// Creates the folder and locks it, waiting for another command if needed.
+fn lock(folder: &Path, monitor: &dyn Monitor) -> io::Result<File> {
+    fs::create_dir_all(folder)?;
+    let lock = File::open(folder)?;
+    if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        let location = shown(folder);
+        monitor.note(&format!("waiting for another command that uses the archive in {location}"));
+        lock.lock()?;
+    }
+    Ok(lock)
+}
+
+/// Fails unless the folder is missing, empty, or an archive of the current format.
+fn require_archive(folder: &Path) -> io::Result<()> {
+    // A name such as `db` or `nights` does not make a folder ours, so the database's settings must.
+    let is_archive = fs::read(folder.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
+    let is_harmless = |name: &str| {
+        [".gitignore", ".gitkeep", "lost+found", NIGHTS].contains(&name)
+            || name.starts_with("damaged-")
+            || is_of_database(name)
+    };
+    let names = names_in(folder)?;
+    if !is_archive && !names.iter().all(|name| is_harmless(name)) {
+        return Err(io::Error::other("it holds other files; name an archive or an empty folder"));
+    }
+    if names.iter().any(|name| is_of_database(name)) && !folder.join(NIGHTS).exists() {
+        return Err(io::Error::other(
+            "it has a database but no folder `nights`. Older versions of detsim wrote that format, \
+             and this one cannot read it. Nothing was changed. To begin again with night 1, name \
+             an empty folder with `--archive`",
+        ));
+    }
+    Ok(())
+}
+
+fn file_of(folder: &Path, number: u64) -> PathBuf {
+    folder.join(format!("{NIGHTS}/{number:05}.json"))
+}
+
+/// The names of a folder's entries. A missing folder has none.
+fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect(),
+    }
+}
+
+fn night_numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
+    let number = |name: &String| {
+        let number = name.strip_suffix(".json")?.parse().ok()?;
+        file_of(folder, number).ends_with(name).then_some(number)
+    };
+    Ok(names_in(&folder.join(NIGHTS))?.iter().filter_map(number).collect())
+}
+
+/// Parses the file of the night with this number. An error says what is wrong with the file.
+fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
+    match serde_json::from_slice::<Stored<Night>>(json) {
+        Ok(Stored { night }) if night.number == number => Ok(night),
+        Ok(Stored { night }) => Err(format!("holds night {}", night.number)),
+        Err(error) if error.is_eof() => Err("is truncated".to_owned()),
+        Err(error) => Err(format!("is corrupt, or has another format: {error}")),
+    }
+}
+
+fn is_of_database(name: &str) -> bool {
+    ["db", "conf", "blobs"].contains(&name) || name.starts_with("snap.0")
+}
+
+/// Opens the database. Damage is `ErrorKind::InvalidData`.
+fn open_database(folder: &Path) -> io::Result<Db> {
+    let damaged = || io::Error::new(ErrorKind::InvalidData, "its database is damaged");
+    let open = || -> io::Result<_> {
+        let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES);
+        let database = config.open().map_err(|error| match error {
+            sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
+            _ => damaged(),
+        })?;
+        database.open_tree(SEEDS).map_err(|_| damaged())?;
+        Ok(database)
+    };
+    // The library asserts what it reads.
+    std::panic::catch_unwind(open).unwrap_or_else(|_| Err(damaged()))
+}
+
+/// Moves the database's files to a new folder in the archive, and returns its path.
+fn move_database_aside(folder: &Path) -> io::Result<String> {
+    let mut locations = (1..).map(|number| folder.join(format!("damaged-{number}")));
+    let aside = locations.find(|location| !location.exists()).expect("numbers do not end");
+    fs::create_dir(&aside)?;
+    for name in names_in(folder)?.iter().filter(|name| is_of_database(name)) {
+        fs::rename(folder.join(name), aside.join(name))?;
+    }
+    Ok(shown(&aside))
+}
+
+fn fail(folder: &Path, error: &io::Error) -> Usage {
+    Usage(format!("cannot use the archive in {}: {error}", shown(folder)))
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::RunRecord;
+    use detsim_results::run_summary::RunSummary;
+
+    use super::*;
+
+    #[test]
+    fn old_runs_are_forgotten_and_nights_are_not() {
+        let location = std::env::temp_dir().join(format!("detsim-forget-{}", std::process::id()));
+        let archive = Archive::open(&location, &detsim_campaign::progress::Silent).unwrap();
+        let runs = [("a", 6), ("a", 7), ("b", 7), ("b", 6)]
+            .map(|(name, seed)| SeedResult::of(RunSummary::of(&RunRecord::of(name, seed))));
+        // The second night repeats an old seed, as it does for a plan.
+        for (number, first_seed, runs, left) in [(1, 6, &runs[..], 4), (2, 7, &runs[..1], 3)] {
+            let runs = |keep: &mut dyn FnMut(_)| {
+                runs.iter().cloned().for_each(keep);
+                Ok(())
+            };
+            let night = Night { number, first_seed, ..Night::default() };
+            archive.keep(&night, runs, Some(&night)).unwrap();
+            assert_eq!(archive.database.open_tree(SEEDS).unwrap().len(), left);
+        }
+        assert_eq!(Archive::read(&location).unwrap().len(), 2);
+        drop(archive);
+        fs::remove_dir_all(location).unwrap();
+    }
+}

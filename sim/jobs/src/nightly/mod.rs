@@ -1,0 +1,420 @@
+//! A nightly run sweeps fresh seeds and compares the results with all earlier nights.
+//!
+//! It has two phases. The first runs new seeds and replays earlier failures. The second
+//! totals the results, decides the verdict and archives them. On several machines, each shard does
+//! the first phase, and `detsim merge` does the second.
+
+mod archive;
+mod tally;
+
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use detsim::HAS_PLANTED_DEFECTS;
+use detsim::Json;
+use detsim::run::planned_seed;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{run_in, simulate};
+use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::{Campaign, Conclusion, Context, Usage, binary, bundle, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::nights::{Format, Report};
+use detsim_reports::sweep::swarm::CoverageGoal;
+use detsim_results::code::CodeCoverage;
+use detsim_results::nights::{self, FailureStatus, Night, failure_name};
+use detsim_results::run_summary::RunSummary;
+use serde::{Deserialize, Serialize};
+
+use self::archive::Archive;
+use crate::sweep::{self, Suite, SweepRecorder};
+
+pub(crate) use self::archive::find_run;
+
+/// A planted defect that a working harness finds at once.
+const DEFECT: &str = "planted/read-local";
+const SELF_TEST_SEEDS: u64 = 20;
+/// The file in which a shard leaves its `Shard`.
+const SHARD: &str = "night-shard.json";
+/// The page of the night's runs.
+const RUNS: &str = "runs.html";
+/// A night's own files, beside those of its sweep.
+pub(crate) const OWN_FILES: [&str; 5] = [SHARD, RUNS, "night.json", "night.xml", "night.md"];
+
+/// Of 10,000 simulated runs, so many are repeated to check their determinism.
+const REPEATED_PER_10K: u32 = 100;
+
+/// What a night runs.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Its sweep. Without seeds, that takes those which no earlier night has had.
+    pub sweep: sweep::Options,
+    /// The greatest number of such seeds, in all shards together.
+    pub count: Option<NonZeroU64>,
+    /// Where the nights are kept.
+    pub archive: ArchiveOptions,
+    /// Whether the bundle of a failure also has its servers, applications, libraries and files.
+    pub with_files: bool,
+}
+
+/// Where the nights are kept.
+#[derive(Clone, Debug)]
+pub struct ArchiveOptions {
+    /// The archive, which is created if it is missing.
+    pub directory: PathBuf,
+    /// For how many nights the results of single runs are kept. `None` means for all.
+    pub keep_runs: Option<NonZeroUsize>,
+}
+
+/// The result of a night, or of one of its shards.
+pub struct Nights {
+    /// All nights, oldest first. The last is tonight.
+    pub nights: Vec<Night>,
+    /// The shard, such as `3/8`, if tonight has only the runs of that one.
+    pub shard: Option<String>,
+    /// The exit code and the directory.
+    pub conclusion: Conclusion,
+    /// The file of acknowledgements, and what is wrong with it.
+    file: String,
+    warnings: Vec<String>,
+    goals: Vec<CoverageGoal<'static>>,
+    code: Option<CodeCoverage>,
+}
+
+impl Nights {
+    /// The report, which renders itself as text, JSON, JUnit XML or HTML.
+    pub fn report(&self) -> Report<'_> {
+        Report {
+            nights: &self.nights,
+            shard: self.shard.clone(),
+            file: &self.file,
+            warnings: self.warnings.clone(),
+            goals: &self.goals,
+            code: self.code.as_ref(),
+        }
+    }
+}
+
+/// What a shard leaves for `detsim merge`, beside its sweep.
+#[derive(Serialize, Deserialize)]
+struct Shard {
+    /// The night without the sweep's runs.
+    night: Night,
+    /// The folder that its commands name.
+    folder: String,
+}
+
+/// Runs a night, or one shard of it, and writes the reports.
+///
+/// # Errors
+///
+/// If the scenarios, the acknowledgements or the archive cannot be read, or the folder is not
+/// empty.
+pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
+    let suite = Suite::new(context, &options.sweep)?;
+    let location = &options.archive.directory;
+    let shard = options.sweep.shard;
+    let archive = shard.is_none().then(|| Archive::open(location, context.monitor)).transpose()?;
+    let earlier =
+        archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
+    let mut night = next_night(&earlier);
+    let first = night.first_seed;
+    let last = options.count.map(|count| first.saturating_add(count.get() - 1));
+    let seeds = options.sweep.seeds.unwrap_or(Seeds { first, last });
+    if seeds.first < first {
+        night.limits.push(format!("earlier nights have already reached seed {}", first - 1));
+    }
+    night.first_seed = seeds.first;
+    night.next_seed = seeds.first;
+    let sweep = sweep::Options {
+        seeds: Some(seeds),
+        repeated_per_10k: REPEATED_PER_10K,
+        ..options.sweep.clone()
+    };
+    let (recorder, campaign) = sweep::execute(context, &sweep, &suite)?;
+    if shard.unwrap_or_default().is_first() {
+        test_harness(context, &suite, &mut night)?;
+        replay_known(context, &suite, &earlier, &recorder, &mut night);
+    }
+    save_bundles(context, &suite, &recorder, options.with_files, &mut night);
+    if shard.is_some() {
+        let part = Shard { night: night.clone(), folder: shown(recorder.folder.path()) };
+        recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
+    }
+    let end = End {
+        context,
+        options: &options.archive,
+        campaign: &campaign,
+        archive,
+        shard: shard.map(|it| it.to_string()),
+    };
+    Ok(end.conclude(earlier, night, recorder))
+}
+
+/// Whether a folder holds a shard of a night.
+pub(crate) fn is_shard(folder: &Path) -> bool {
+    folder.join(SHARD).is_file()
+}
+
+/// Archives and reports the night whose shards are in `folders`, and whose runs `recorder` has.
+///
+/// # Errors
+///
+/// If the shards are of different nights, or not of the one that the archive expects.
+pub(crate) fn merge(
+    context: &Context,
+    folders: &[PathBuf],
+    recorder: SweepRecorder,
+    options: &ArchiveOptions,
+    campaign: &Campaign,
+) -> Result<Nights, Usage> {
+    let mut night = join(folders, &recorder.folder)?;
+    let archive = Archive::open(&options.directory, context.monitor)?;
+    let mut earlier = archive.nights.clone();
+    // A night may be merged again, with a shard that came late. It loses no failure by that.
+    if let Some(before) =
+        earlier.pop_if(|last| (last.number, last.first_seed) == (night.number, night.first_seed))
+    {
+        for (name, failure) in before.failures {
+            night.failures.entry(name).or_insert(nights::Failure {
+                page: None,
+                bundle: None,
+                ..failure
+            });
+        }
+        night.next_seed = night.next_seed.max(before.next_seed);
+    } else if next_night(&earlier).number != night.number {
+        return Err(Usage(format!(
+            "these are shards of night {}, but the archive in {} expects night {}: give the shards \
+             and `merge` the same archive",
+            night.number,
+            shown(&options.directory),
+            next_night(&earlier).number
+        )));
+    }
+    let end = End { context, options, campaign, archive: Some(archive), shard: None };
+    Ok(end.conclude(earlier, night, recorder))
+}
+
+/// One night from what its shards left. Their files have been copied `into` a folder.
+fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
+    let mut joined: Option<Night> = None;
+    let mut gaps = Vec::new();
+    for folder in folders {
+        let part = std::fs::read(folder.join(SHARD)).unwrap_or_default();
+        let Ok(Shard { night: mut part, folder: named }) = serde_json::from_slice(&part) else {
+            gaps.push(format!("{} was cut short", shown(folder)));
+            continue;
+        };
+        for failure in part.failures.values_mut() {
+            let from = format!("{named}/");
+            let to = format!("{}/", shown(into.path()));
+            failure.command = failure.command.replacen(&from, &to, 1);
+        }
+        let night = joined.get_or_insert_with(|| part.clone());
+        if (part.number, part.first_seed) != (night.number, night.first_seed) {
+            let what = format!(
+                "belongs to night {}, but the first shard belongs to night {}",
+                part.number, night.number
+            );
+            return Err(Usage(format!(
+                "{} {what}: give all shards the same archive",
+                shown(folder)
+            )));
+        }
+        night.failures.extend(part.failures);
+        night.remarks.extend(part.remarks);
+        night.limits.extend(part.limits);
+        night.is_blind |= part.is_blind;
+        night.found_defect = part.found_defect.max(night.found_defect.clone());
+    }
+    let night = joined.ok_or_else(|| Usage(format!("no shard has a readable {SHARD}")))?;
+    Ok(Night { gaps, ..night })
+}
+
+/// The night after `earlier`, before any run.
+fn next_night(earlier: &[Night]) -> Night {
+    let first_seed = earlier.iter().map(|night| night.next_seed).fold(1, u64::max);
+    Night {
+        recorded_by: Some(binary::build()),
+        number: earlier.last().map_or(1, |night| night.number + 1),
+        binary: binary::digest().to_owned(),
+        commit: git(&["rev-parse", "--short", "HEAD"]).unwrap_or_default(),
+        first_seed,
+        next_seed: first_seed,
+        ..Night::default()
+    }
+}
+
+/// What git prints, if it succeeds.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Self-test: whether the harness finds a planted defect, in builds that have them.
+fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(), Usage> {
+    if HAS_PLANTED_DEFECTS {
+        let scenario = Library::embedded(context.registry).one(DEFECT)?;
+        if (1..=SELF_TEST_SEEDS).any(|seed| simulate(&scenario, seed).verdict == Verdict::Safety) {
+            DEFECT.clone_into(&mut night.found_defect);
+        } else {
+            night.is_blind = !interrupt::is_requested();
+        }
+    } else if suite.generates {
+        let what = "the harness did not test itself: that needs a build with `--features planted`";
+        night.limits.push(what.to_owned());
+    }
+    Ok(())
+}
+
+/// Replays the unresolved failures of earlier nights, and adds the runs that fail. The user's
+/// scenarios run as they are now, since the fix may be in them; generated ones from their plans.
+fn replay_known(
+    context: &Context,
+    suite: &Suite,
+    earlier: &[Night],
+    recorder: &SweepRecorder,
+    night: &mut Night,
+) {
+    let tonight = tally::failures(recorder);
+    for known in nights::failure_histories(earlier) {
+        if known.state == FailureStatus::Resolved
+            || tonight.contains_key(known.name)
+            || interrupt::is_requested()
+        {
+            continue;
+        }
+        let failure = known.failure;
+        let predicate = |name| suite.choice.test(name) == known.failure.test;
+        let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
+            Some(it) if it.is_profile() => it.drawn(suite.draw(it, failure.seed).script),
+            Some(scenario) => scenario.clone(),
+            // A run that only fell short of the demands has left no plan.
+            None if failure.verdict == Verdict::Undecided && failure.plan.is_empty() => continue,
+            None if suite.generates && predicate(sweep::NAME) => {
+                match Loaded::read(known.name, &failure.plan, context.registry) {
+                    Ok(plan) => Loaded::generated(plan.script, context.registry),
+                    Err(_) => {
+                        night.remarks.push(format!("this build cannot replay {}", known.name));
+                        continue;
+                    }
+                }
+            }
+            None => continue,
+        };
+        let seed = planned_seed(&scenario.script).unwrap_or(failure.seed);
+        let record = run_in(&suite.choice, &scenario, seed);
+        let mut summary = RunSummary::of(&record);
+        if !summary.has_failed() || interrupt::is_requested() {
+            continue;
+        }
+        let name = recorder.folder.free(format!("replayed/{}", night.failures.len() + 1));
+        let plan = shown(&recorder.folder.path().join(format!("{name}.plan")));
+        summary.command = context.command(&["replay", &plan], &record.world_arguments());
+        let kept = recorder.folder.keep(&name, &record, &mut summary);
+        recorder.folder.note(kept);
+        for summary in summary.by_failure() {
+            let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
+            night.failures.insert(failure_name(summary.failure(), &failure.test), again);
+        }
+    }
+}
+
+/// Writes a bundle for each kind of failure, beside the page that shows it.
+fn save_bundles(
+    context: &Context,
+    suite: &Suite,
+    recorder: &SweepRecorder,
+    with_files: bool,
+    night: &mut Night,
+) {
+    let folder = &recorder.folder;
+    for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
+        let Some(stem) = failure.page.as_ref().and_then(|it| it.strip_suffix(".html")) else {
+            continue;
+        };
+        let record =
+            folder.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
+        let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
+        let file = format!("{stem}.bundle");
+        match bundle::save(
+            &folder.path().join(&file),
+            &record,
+            &suite.choice,
+            context.registry,
+            with_files,
+        ) {
+            Ok(()) => failure.bundle = Some(file),
+            Err(Usage(why)) => night.remarks.push(format!("{name} has no bundle: {why}")),
+        }
+    }
+}
+
+/// The second half of a night.
+struct End<'a> {
+    context: &'a Context,
+    options: &'a ArchiveOptions,
+    campaign: &'a Campaign,
+    /// `None` for a shard, which changes no archive.
+    archive: Option<Archive>,
+    shard: Option<String>,
+}
+
+impl End<'_> {
+    /// Completes, archives and reports the night.
+    fn conclude(
+        self,
+        mut nights: Vec<Night>,
+        mut night: Night,
+        mut recorder: SweepRecorder,
+    ) -> Nights {
+        let known = &self.context.criteria.known;
+        // A night acknowledges an untested scenario as it does any failure.
+        recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
+        tally::add_runs(&mut night, &recorder);
+        night.remarks.extend(tally::other_servers(&night, &nights));
+        night.acknowledged = known.reasons();
+        night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
+        nights.push(night);
+        let exit_code = nights::verdict(&nights).exit_code();
+        if interrupt::is_requested() {
+            // Its seeds stay fresh, for this command to resume or for the next night.
+            let tonight = nights.last_mut().expect("it was just added");
+            tonight.gaps.push("the night was interrupted, and is not archived".to_owned());
+        } else if let Some(archive) = &self.archive {
+            let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
+            let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
+            recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
+        }
+        let done = Nights {
+            // A shard has seen too few runs to tell what is stale.
+            warnings: if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) },
+            nights,
+            shard: self.shard,
+            conclusion: Conclusion::default(),
+            file: shown(&known.file),
+            goals: recorder.coverage().goals,
+            code: recorder.results.code.clone(),
+        };
+        let report = done.report();
+        recorder.write_reports(&report.heading(), RUNS);
+        recorder.put("night.json", report.json());
+        recorder.put("night.xml", report.junit());
+        recorder.put("night.md", report.text(Format::Markdown));
+        recorder.put("index.html", report.page(RUNS));
+        Nights { conclusion: self.campaign.finish(exit_code), ..done }
+    }
+
+    fn warnings(&self, nights: &[Night]) -> Vec<String> {
+        let known = &self.context.criteria.known;
+        let mut warnings = known.warnings(nights);
+        let file = shown(&known.file);
+        if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty()) && known.file.exists() {
+            warnings.push(format!("{file} is not under version control: `git add` it"));
+        }
+        warnings
+    }
+}

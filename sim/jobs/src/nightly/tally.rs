@@ -1,0 +1,116 @@
+//! Totals a sweep's runs into the result of a nightly run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use detsim_campaign::folder::Folder;
+use detsim_record::Verdict;
+use detsim_reports::summary;
+use detsim_reports::sweep::swarm::{limits, reached, weak_profiles};
+use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use crate::sweep::{self, SweepRecorder};
+
+/// Adds the figures, the coverage and the failures of the runs.
+pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
+    let mut seeds = BTreeSet::new();
+    let mut skipped = BTreeMap::new();
+    for run in &recorder.results.runs {
+        night.cpu_ns += run.cpu_ns;
+        let test = recorder.head.test(&run.scenario);
+        if run.verdict == Verdict::Skipped {
+            skipped.entry(test.clone()).or_insert((0, &run.explanation)).0 += 1;
+        }
+        *night.tests.entry(test).or_default() += u64::from(!run.was_skipped());
+        seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
+    }
+    night.environment.clone_from(&recorder.head.environment);
+    night.tally = Tally::of(&recorder.results.runs);
+    night.seeds = seeds.len() as u64;
+    night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last + 1));
+    for (test, (runs, why)) in skipped {
+        let often = if night.runs_of(&test) == 0 {
+            String::new()
+        } else {
+            format!(" in {runs} of its runs")
+        };
+        // Nobody can mend a single generated scenario.
+        let is_limit = test == recorder.head.test(sweep::NAME) && night.runs_of(&test) > 0;
+        let list = if is_limit { &mut night.limits } else { &mut night.remarks };
+        list.push(format!("{test} was skipped{often}: {why}"));
+    }
+    let all = recorder.coverage();
+    night.limits.extend(limits(&recorder.results, &all));
+    for (profile, line) in weak_profiles(&recorder.results) {
+        let mut stems =
+            recorder.results.runs.iter().filter_map(|it| Path::new(&it.scenario).file_stem());
+        let is_named = stems.any(|stem| stem == profile);
+        let list = if is_named { &mut night.remarks } else { &mut night.limits };
+        list.push(line);
+    }
+    night.gaps.extend(recorder.gaps.iter().cloned());
+    night.gaps.extend((night.runs() == 0).then(|| NOTHING_RAN.to_owned()));
+    for list in [&mut night.gaps, &mut night.remarks, &mut night.limits] {
+        list.sort();
+        list.dedup();
+    }
+    let goals = reached(&recorder.results, &all.goals).into_iter();
+    night.coverage = Coverage {
+        goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
+        outcomes: (
+            recorder.results.requests.counts().len() as u64,
+            (all.requested.requests.len() * all.requested.endings.len()) as u64,
+        ),
+    };
+    night.failures.extend(failures(recorder));
+}
+
+/// A remark if the night's servers are not those with which its tests last ran: that may be why a
+/// failure has come or gone.
+pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
+    let has_a_test = |other: &&Night| other.tests.keys().any(|test| night.tests.contains_key(test));
+    let last = earlier.iter().rfind(has_a_test)?;
+    let change = night.environment.as_ref()?.change_since(last.environment.as_ref()?)?;
+    Some(format!("the servers have changed since night {}: {change}", last.number))
+}
+
+/// The failures of a sweep, by name.
+pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
+    let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
+    for run in recorder.results.runs.iter().filter(|run| run.has_failed()) {
+        failed.entry(recorder.head.test(&run.scenario)).or_default().extend(run.by_failure());
+    }
+    let mut failures = BTreeMap::new();
+    for (test, runs) in &failed {
+        for group in summary::groups(runs) {
+            let shown = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
+            let failure = failure(shown, test, group.runs.len() as u64, &recorder.folder);
+            failures.insert(
+                failure_name(group.name, test),
+                Failure { verdict: group.verdict, ..failure },
+            );
+        }
+    }
+    failures
+}
+
+/// A failure of this many `runs`, as shown by one of them, whose files are in `folder`.
+pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Failure {
+    let beside = |ending| Some(format!("{}.{ending}", run.page.as_ref()?.strip_suffix(".html")?));
+    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(beside("plan"));
+    let script = script.filter(|_| run.scenario == sweep::NAME).and_then(|file| folder.read(&file));
+    Failure {
+        test: test.to_owned(),
+        verdict: run.verdict,
+        runs,
+        seed: run.seed,
+        explanation: run.headline().to_owned(),
+        needs: run.small.as_ref().map(|small| small.needs.clone()).unwrap_or_default(),
+        command: run.command.clone(),
+        page: run.page.clone(),
+        bundle: beside("bundle").filter(|it| folder.path().join(it).is_file()),
+        plan: script.unwrap_or_default(),
+    }
+}

@@ -1,0 +1,313 @@
+//! Tests the harness on bugs that are deliberately switched on in detcd. Each bug
+//! has a scenario, whose header names the checker that must find it, and within how many seeds. As
+//! controls, the scenario must pass without the bug, and with the bug's trigger turned off.
+//!
+//! Turning the trigger off removes the nemeses, and replaces every line that has a `quiet:` comment
+//! with the rest of that comment.
+//!
+//! Each measurement announces its rows to the monitor, and fails with a usage error in a build
+//! without the feature `planted`.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+mod sweep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use detsim::HAS_PLANTED_DEFECTS;
+use detsim::run::Options;
+use detsim::shrink::Shrunk;
+use detsim_campaign::job::simulate;
+use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::shrink::shrink_run;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, Usage};
+use detsim_record::words::counted;
+use detsim_record::{Finding, RunRecord, Verdict};
+use detsim_results::run_summary;
+
+pub use self::sweep::sweep;
+
+/// The minimum number of seeds that must pass with the trigger off.
+const QUIET_SEEDS: u64 = 5;
+
+/// How a defect relates to the historical bug. Bugs that are impossible here have no scenario.
+const MARKS: [&str; 2] = ["same", "analogue"];
+
+/// The claims in a header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and `Within: 20
+/// seeds.` With two defects, `Seen by: a and b.` requires that neither masks the other.
+struct Claim {
+    mark: &'static str,
+    /// For each defect, the checkers or rules that may detect it.
+    seen_by: Vec<Vec<String>>,
+    seeds: u64,
+}
+
+/// How the search for one defect ended.
+struct Search {
+    found: Option<RunRecord>,
+    seeds: u64,
+    cpu: Duration,
+}
+
+/// The command that builds with planted defects and searches for all of them.
+pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -- planted";
+
+/// Fails in a build without planted defects.
+fn require_defects() -> Result<(), Usage> {
+    match HAS_PLANTED_DEFECTS {
+        true => Ok(()),
+        false => Err(Usage(format!("this build has no planted defects; run `{COMMAND}`"))),
+    }
+}
+
+/// Searches for every defect. Returns whether all are found, also when something unrelated is added to
+/// their records, and all control runs pass.
+pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
+    let scenarios = chosen(context, selected)?;
+    let mut found = 0;
+    let mut silent = 0;
+    let mut hidden = 0;
+    let mut shares = MARKS.map(|mark| (mark, 0, 0));
+    for scenario in &scenarios {
+        let defect = defect_of(scenario)?;
+        let claim = claim_of(scenario)?;
+        let search = search(scenario, &claim, budget);
+        found += usize::from(search.found.is_some());
+        for (_, found, of) in shares.iter_mut().filter(|share| share.0 == claim.mark) {
+            *found += usize::from(search.found.is_some());
+            *of += 1;
+        }
+        context.monitor.announce(&search_row(scenario, &defect, &search));
+        for change in search.found.iter().flat_map(detsim::invariance::hidden_by) {
+            context.monitor.announce(&format!("{:32} HIDDEN by {change}", scenario.name));
+            hidden += 1;
+        }
+        let seeds = search.seeds.clamp(QUIET_SEEDS, 4 * QUIET_SEEDS);
+        let mut is_silent = true;
+        for (what, quiet) in [("trigger", untriggered(scenario)?), ("defect", sound(scenario)?)] {
+            let heard = first_finding(&quiet, seeds);
+            is_silent &= heard.is_none();
+            context.monitor.announce(&control_row(scenario, what, heard.as_ref()));
+        }
+        silent += usize::from(is_silent);
+    }
+    let shares = shares.map(|(mark, found, of)| format!("{mark} {found} of {of}"));
+    context.monitor.announce(&format!(
+        "found {found} of {}: {}",
+        scenarios.len(),
+        shares.join(", ")
+    ));
+    Ok(found == scenarios.len() && silent == scenarios.len() && hidden == 0)
+}
+
+/// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.
+/// The shrunk scenario must pass without the defect. Returns whether all do.
+pub fn shrink(
+    context: &Context,
+    selected: &[String],
+    budget: Duration,
+    each: Duration,
+) -> Result<bool, Usage> {
+    let scenarios = chosen(context, selected)?;
+    let mut lines = Vec::new();
+    let mut seconds = Vec::new();
+    let mut strays = 0;
+    for scenario in &scenarios {
+        let claim = claim_of(scenario)?;
+        let Some(record) = search(scenario, &claim, budget).found else {
+            context.monitor.announce(&format!("{:32} not found", scenario.name));
+            continue;
+        };
+        let began = Instant::now();
+        let small = shrink_run(scenario, record, &Choice::default(), each, context.workers())?;
+        seconds.push(began.elapsed().as_secs());
+        let Shrunk { script, record, .. } = small;
+        lines.push(script.statements().count() as u64);
+        let without = sound(&scenario.with_script(script))?;
+        let is_silent = simulate(&without, record.seed).verdict == Verdict::Passed;
+        strays += u64::from(!is_silent);
+        context.monitor.announce(&format!(
+            "{:32} {:3} lines after {:3} s: {}{}",
+            scenario.name,
+            lines[lines.len() - 1],
+            seconds[seconds.len() - 1],
+            detsim::shrink::needs(&record, context.registry.vocabulary()),
+            if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
+        ));
+    }
+    context.monitor.announce(&format!(
+        "median of {}: {} lines after {} s; {strays} failed without the defect",
+        lines.len(),
+        median(&mut lines),
+        median(&mut seconds)
+    ));
+    Ok(strays == 0)
+}
+
+/// Reports the signatures of each defect's first `seeds` failing runs, or of those within the
+/// budget. Ideally a defect has one signature, and few defects share it.
+pub fn signatures(
+    context: &Context,
+    selected: &[String],
+    budget: Duration,
+    seeds: usize,
+) -> Result<(), Usage> {
+    let scenarios = chosen(context, selected)?;
+    let mut all = BTreeSet::new();
+    let mut split = 0;
+    let mut short = 0;
+    for scenario in &scenarios {
+        defect_of(scenario)?;
+        let began = Instant::now();
+        let runs = (1..).take_while(|_| began.elapsed() < budget).map(|it| simulate(scenario, it));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
+            *counts.entry(run_summary::signature(&record)).or_default() += 1;
+        }
+        let failed: usize = counts.values().sum();
+        let shown: Vec<String> = counts.iter().map(|(it, runs)| format!("{runs} {it}")).collect();
+        context.monitor.announce(&format!(
+            "{:40} {failed:2} failed: {}",
+            scenario.name,
+            shown.join(", ")
+        ));
+        split += usize::from(counts.len() > 1);
+        short += usize::from(failed < seeds);
+        all.extend(counts.into_keys());
+    }
+    context
+        .monitor
+        .announce(&format!("defects with more than one signature: {split} of {}", scenarios.len()));
+    context.monitor.announce(&format!("distinct signatures: {}", all.len()));
+    context
+        .monitor
+        .announce(&format!("defects with fewer than {}: {short}", counted(seeds, "failing seeds")));
+    Ok(())
+}
+
+fn median(measurements: &mut [u64]) -> u64 {
+    measurements.sort_unstable();
+    measurements.get(measurements.len() / 2).copied().unwrap_or(0)
+}
+
+/// The scenarios that are named, or all that plant defects.
+fn chosen(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> {
+    require_defects()?;
+    let all = ["planted".to_owned()];
+    context.library().select(if selected.is_empty() { &all } else { selected })
+}
+
+/// The defects that a scenario plants.
+fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
+    let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
+    planted.ok_or_else(|| Usage(format!("{} plants no defect", scenario.name)))
+}
+
+fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
+    let story = scenario.story.join(" ");
+    let given = |what: &str| {
+        let (_, rest) = story.split_once(what)?;
+        rest.split_once('.').map(|(given, _)| given.trim().to_owned())
+    };
+    let seeds = given("Within:").and_then(|given| given.split_once(" seed")?.0.parse().ok());
+    let mechanism = given("Mechanism:").unwrap_or_default();
+    let mark = MARKS.into_iter().find(|mark| mechanism.split(',').next() == Some(mark));
+    match (given("Seen by:"), seeds, mark) {
+        (Some(checkers), Some(seeds), Some(mark)) => {
+            let of_one = |checkers: &str| checkers.split(", ").map(str::to_owned).collect();
+            Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
+        }
+        _ => Err(Usage(format!(
+            "the header comment of {} does not say `Mechanism: same.` or `Mechanism: analogue, \
+             REASON.`, `Seen by: CHECKERS.` and `Within: N seeds.`",
+            scenario.name
+        ))),
+    }
+}
+
+fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
+    let began = Instant::now();
+    let mut search = Search { found: None, seeds: 0, cpu: Duration::ZERO };
+    while search.found.is_none() && search.seeds < claim.seeds && began.elapsed() < budget {
+        search.seeds += 1;
+        let record = simulate(scenario, search.seeds);
+        search.cpu += Duration::from_nanos(record.cpu_ns);
+        if is_found(&record, claim) {
+            search.found = Some(record);
+        }
+    }
+    search
+}
+
+/// Whether the primary finding is from a claimed checker and every defect is detected in this run.
+/// Harness errors and undecided runs do not count.
+fn is_found(record: &RunRecord, claim: &Claim) -> bool {
+    let is_seen = |finding: &Finding, by: &Vec<String>| {
+        by.iter().any(|it| *it == finding.checker || *it == finding.signature())
+    };
+    let first = record.primary();
+    record.verdict >= Verdict::Unmet
+        && first.is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
+        && claim.seen_by.iter().all(|by| record.findings.iter().any(|it| is_seen(it, by)))
+}
+
+fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
+    let mut runs = (1..=seeds).map(|seed| simulate(scenario, seed));
+    runs.find(|record| record.verdict != Verdict::Passed)
+}
+
+/// The scenario with its defect but without the trigger.
+fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
+    let name = format!("{} without its trigger", scenario.name);
+    let quiet = |line: &str| match line.split_once(" # quiet:") {
+        Some((_, instead)) => instead.trim().to_owned(),
+        None if line.starts_with("nemesis ") => String::new(),
+        None => line.to_owned(),
+    };
+    changed(scenario, name, quiet)
+}
+
+/// The scenario without its defect.
+fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
+    let is_kept = |word: &&str| !word.starts_with("planted=");
+    let whole = |line: &str| match line.starts_with("option ") {
+        true => line.split(' ').filter(is_kept).collect::<Vec<_>>().join(" "),
+        false => line.to_owned(),
+    };
+    changed(scenario, format!("{} without its defect", scenario.name), whole)
+}
+
+fn changed(
+    scenario: &Loaded,
+    name: String,
+    change: impl Fn(&str) -> String,
+) -> Result<Loaded, Usage> {
+    let text = scenario.text();
+    let lines: Vec<String> = text.lines().map(change).filter(|line| line != "option").collect();
+    Ok(parse(&name, &name, &lines.join("\n"), scenario.registry)?.0)
+}
+
+fn search_row(scenario: &Loaded, defect: &str, search: &Search) -> String {
+    let cost =
+        format!("{}, {:.1} s of CPU", counted(search.seeds, "seeds"), search.cpu.as_secs_f64());
+    match &search.found {
+        Some(record) => {
+            format!("{:32} {defect:28} found by {} after {cost}", scenario.name, record.signature)
+        }
+        None => format!("{:32} {defect:28} NOT FOUND within {cost}", scenario.name),
+    }
+}
+
+fn control_row(scenario: &Loaded, without: &str, heard: Option<&RunRecord>) -> String {
+    let name = &scenario.name;
+    match heard {
+        None => format!("{name:32} no failure without its {without}"),
+        Some(record) => format!(
+            "{name:32} DOES NOT PASS without its {without}: {} {} with seed {}",
+            record.verdict.name(),
+            record.signature,
+            record.seed
+        ),
+    }
+}

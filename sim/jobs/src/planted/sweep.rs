@@ -1,0 +1,134 @@
+//! Measures which deliberately planted bugs a random sweep finds. For
+//! each bug, generated scenarios are run until a seed fails with the bug and passes without it. The
+//! handwritten scenarios of the bugs only select which bugs to try.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use detcd::planted::Defect;
+use detsim::capability::Capabilities;
+use detsim::language::ast::Statement;
+use detsim::language::value::{Settings, Value};
+use detsim::loop_world::CAPABILITIES;
+use detsim::swarm::{LONG, Swarm};
+use detsim_campaign::job::simulate;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::progress::Goal;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::workers::lock;
+use detsim_campaign::{Context, Usage};
+use detsim_record::words::counted;
+use detsim_record::{RunRecord, Verdict};
+
+use super::{defect_of, require_defects};
+
+/// The progress of the search for one defect.
+struct Search {
+    seeds: RangeInclusive<u64>,
+    is_found: bool,
+    runs: u64,
+    cpu: Duration,
+}
+
+impl Search {
+    fn new(seeds: Seeds) -> Search {
+        Search { seeds: seeds.iter(), is_found: false, runs: 0, cpu: Duration::ZERO }
+    }
+
+    fn next(&mut self) -> Option<u64> {
+        if self.is_found { None } else { self.seeds.next() }
+    }
+
+    /// Takes note of a run, and returns a row for the first that shows the defect.
+    fn observe(&mut self, defect: &str, record: &RunRecord, is_found: bool) -> Option<String> {
+        self.runs += 1;
+        self.cpu += Duration::from_nanos(record.cpu_ns);
+        let is_first = is_found && !self.is_found;
+        self.is_found |= is_found;
+        let RunRecord { signature, seed, .. } = record;
+        is_first.then(|| {
+            format!("{defect:28} found by {signature} with seed {seed}, {}", self.effort())
+        })
+    }
+
+    fn effort(&self) -> String {
+        format!(
+            "after {} and {:.1} s of CPU time",
+            counted(self.runs, "runs"),
+            self.cpu.as_secs_f64()
+        )
+    }
+}
+
+/// Sweeps with each defect (or those of the `selected` scenarios) within one total budget, and
+/// reports which were found.
+pub fn sweep(
+    context: &Context,
+    selected: &[String],
+    budget: Duration,
+    seeds: Seeds,
+) -> Result<(), Usage> {
+    require_defects()?;
+    let defects = defects(context, selected)?;
+    let searches: Vec<_> = defects.iter().map(|_| Mutex::new(Search::new(seeds))).collect();
+    let mut turns = (0..defects.len()).cycle();
+    let all = std::iter::from_fn(|| {
+        let mut round = turns.by_ref().take(defects.len());
+        round.find_map(|defect| Some((defect, lock(&searches[defect]).next()?)))
+    });
+    let controls = Mutex::default();
+    let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
+    let work = |(defect, seed): (usize, u64)| {
+        let plain = Loaded::generated(swarm.draw(seed).script, context.registry);
+        let record = simulate(&with(&defects[defect], &plain), seed);
+        let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
+        lock(&searches[defect]).observe(&defects[defect], &record, is_found)
+    };
+    context.workers().begin(Goal::within(budget)).run(all, work, |row, _| {
+        row.iter().for_each(|row| context.monitor.announce(row));
+    });
+    let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
+    context.monitor.announce(summary(&defects, &searches).trim_end());
+    Ok(())
+}
+
+/// The defects of the named scenarios, or all defects if none is named.
+fn defects(context: &Context, selected: &[String]) -> Result<Vec<String>, Usage> {
+    if selected.is_empty() {
+        return Ok(Defect::ALL.iter().map(|defect| defect.name().to_owned()).collect());
+    }
+    context.library().select(selected)?.iter().map(defect_of).collect()
+}
+
+/// Whether a seed's scenario passes without any defect. `known` has the earlier answers, by seed.
+fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> bool {
+    if let Some(known) = lock(known).get(&seed) {
+        return *known;
+    }
+    let record = simulate(scenario, seed);
+    *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)
+}
+
+/// A run's generated scenario with a defect planted.
+fn with(defect: &str, scenario: &Loaded) -> Loaded {
+    let planted = Settings(vec![("planted".to_owned(), Value::Text(defect.to_owned()))]);
+    scenario.drawn(scenario.script.before_cluster(Statement::Option(planted)))
+}
+
+fn summary(defects: &[String], searches: &[Search]) -> String {
+    let mut text = String::new();
+    for (defect, search) in defects.iter().zip(searches).filter(|(_, it)| !it.is_found) {
+        text.push_str(&format!("{defect:28} not found {}\n", search.effort()));
+    }
+    let found = searches.iter().filter(|search| search.is_found).count();
+    let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
+    let share = found * 100 / defects.len().max(1);
+    text.push_str(&format!(
+        "a sweep alone found {found} of {}, {share} %, in {} s of CPU time\n",
+        counted(defects.len(), "planted defects"),
+        cpu.as_secs()
+    ));
+    text
+}

@@ -1,0 +1,89 @@
+//! What the user says of the cluster's links, disks and load, and of the outages that it may have.
+
+use std::time::Duration;
+
+use detsim::fault::{DiskModel, SyncTime};
+use detsim::language::value::{Value, ValueType, show_duration, show_size};
+use detsim_campaign::Usage;
+
+use super::Options;
+use crate::disks::usual_disks;
+use crate::settings::{self, ANY, Legal};
+
+/// The bandwidth of disks in the steps that depend on it, unless the user gives one.
+const BANDWIDTH: u64 = 125 << 20;
+
+const LOAD: [Legal; 2] =
+    [("size", ValueType::Size, ANY), ("compacted-every", ValueType::Duration, ANY)];
+
+/// The conditions that the options describe.
+pub struct Conditions {
+    pub max_outage: Duration,
+    pub rtt: Option<Duration>,
+    /// Writes per second.
+    pub write_rate: Option<u64>,
+    pub value_bytes: u64,
+    pub compacted_every: Option<Duration>,
+    pub disk: DiskModel,
+}
+
+impl Conditions {
+    pub fn of(options: &Options) -> Result<Conditions, Usage> {
+        let (rate, settings) = settings::read("--load", &options.load, &LOAD)?;
+        let write_rate = match rate.map(|text| ValueType::Rate.read(text)) {
+            None => None,
+            Some(Some(Value::Rate(rate @ 1..))) => Some(rate),
+            Some(_) => return Err(Usage("--load: expected one rate, like `100/s`".to_owned())),
+        };
+        Ok(Conditions {
+            max_outage: options.max_outage,
+            rtt: options.rtt,
+            write_rate,
+            value_bytes: settings.number("size").unwrap_or(1_024),
+            compacted_every: settings.duration("compacted-every").filter(|time| !time.is_zero()),
+            disk: options.disk.model(None)?,
+        })
+    }
+
+    /// Bytes per second.
+    pub fn bandwidth(&self) -> u64 {
+        self.disk.bandwidth.unwrap_or(BANDWIDTH)
+    }
+
+    /// The statement that gives disks that bandwidth.
+    pub fn limited_disks(&self) -> String {
+        usual_disks(DiskModel { bandwidth: Some(self.bandwidth()), ..self.disk.clone() })
+            .expect("it has a limit")
+    }
+
+    /// The statements that describe the links and disks of these members.
+    pub fn statements(&self, names: &[String]) -> impl Iterator<Item = String> {
+        let links = self.rtt.filter(|_| names.len() > 1).map(|rtt| {
+            format!("link {0} | {0} latency={1} usual", names.join(" "), show_duration(rtt / 2))
+        });
+        links.into_iter().chain(usual_disks(self.disk.clone()))
+    }
+
+    /// The heartbeat interval that suits them: a round trip and a sync, and at least etcd's
+    /// default. The election timeout should be ten of those. Source: etcd's guide "Tuning".
+    pub fn heartbeat_ms(&self) -> u64 {
+        let sync =
+            if let Some(SyncTime::Between(time)) = &self.disk.sync { time.max_ns } else { 0 };
+        let both = self.rtt.unwrap_or_default() + Duration::from_nanos(sync);
+        (both.as_millis() as u64).next_multiple_of(50).clamp(100, 5_000)
+    }
+
+    /// Those that the user has not given, as a sentence.
+    pub fn assumed(&self) -> Option<String> {
+        let all = [
+            self.rtt.is_none().then(|| "round trips of up to 2 ms (--rtt)".to_owned()),
+            self.disk.sync.is_none().then(|| "syncs of up to 1.5 ms (--sync)".to_owned()),
+            self.disk
+                .bandwidth
+                .is_none()
+                .then(|| format!("disks of {}/s (--disk bandwidth=)", show_size(BANDWIDTH))),
+        ];
+        let all = Vec::from_iter(all.into_iter().flatten());
+        (!all.is_empty()).then(|| format!("Assumed: {}.", all.join(", ")))
+    }
+}

@@ -1,0 +1,139 @@
+//! Gathers what the steps have found into decisions, each once and the worst first.
+
+use detsim_campaign::interrupt;
+use detsim_deployment::{Deployment, Edit, Remedy};
+use detsim_reports::rehearsal::{Decision, Lost, Outcome};
+
+use super::concern::Concern;
+use super::round::Judged;
+use super::steps::Step;
+
+#[derive(Default)]
+pub struct Decisions {
+    all: Vec<Decision>,
+    /// Each edit with the title of its decision, and its words.
+    edits: Vec<(Edit, String, Option<String>)>,
+}
+
+/// Appends the items that a list lacks.
+pub fn merge<T: PartialEq>(list: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+    for item in more {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+}
+
+/// A step's concerns. One that nothing explains is a decision too.
+fn concerns(Judged { row, concerns, .. }: &Judged) -> Vec<(Outcome, Concern)> {
+    let mut all = concerns.clone();
+    if !interrupt::is_requested()
+        && row.outcome > Outcome::Warning
+        && all.iter().all(|(outcome, _)| *outcome != row.outcome)
+    {
+        let remedy =
+            Remedy::new(format!("Look at the step {}: detsim knows no remedy.", row.name), []);
+        all.push((row.outcome, Concern::warning("", remedy)));
+    }
+    all
+}
+
+/// Whether two edits cannot both be made.
+fn conflict(one: &Edit, other: &Edit) -> bool {
+    let target = |edit: &Edit| match edit {
+        Edit::Set { member, flag, .. } => Some((member.clone(), flag.clone())),
+        _ => None,
+    };
+    one == other || target(one).is_some() && target(one) == target(other)
+}
+
+impl Decisions {
+    /// Adds those of a round, and returns the edits that have not been tried.
+    pub fn add(&mut self, steps: &[Judged], deployment: &Deployment) -> Vec<Edit> {
+        let known = self.all.len();
+        let mut new = Vec::new();
+        // A step that still fails may do so for another named reason, but a quota is full or it is
+        // not.
+        let is_settled = |name: &&str| {
+            steps.iter().any(|step| {
+                step.row.name == *name
+                    && !(step.row.outcome == Outcome::Failed
+                        && (step.concerns.is_empty() || *name == Step::Quota.name()))
+                    && (step.row.run.is_some() || *name == Step::Settings.name())
+            })
+        };
+        for decision in &mut self.all {
+            decision.is_mended =
+                decision.steps.iter().all(is_settled) && !interrupt::is_requested();
+        }
+        for step in steps {
+            for (outcome, Concern { why, remedy, .. }) in concerns(step) {
+                let at = self
+                    .all
+                    .iter()
+                    .position(|decision| decision.title == remedy.title)
+                    .unwrap_or(self.all.len());
+                self.all.resize_with(self.all.len().max(at + 1), || Decision {
+                    title: remedy.title.clone(),
+                    follows_patch: known > 0,
+                    ..Decision::default()
+                });
+                let decision = &mut self.all[at];
+                let row = &step.row;
+                decision.is_mended = false;
+                if at < known {
+                    continue;
+                }
+                decision.outcome = decision.outcome.max(outcome);
+                decision.loses_data |=
+                    outcome == Outcome::Failed && row.lost == Some(Lost::Acknowledged);
+                let seen = row.seen.first().filter(|_| {
+                    why.is_empty()
+                        || row.lost == Some(Lost::Acknowledged) && outcome == Outcome::Failed
+                        || outcome == Outcome::Failed && row.name == Step::Runbook.name()
+                });
+                merge(
+                    &mut decision.reasons,
+                    seen.map(|seen| format!("{}: {seen}", row.name))
+                        .into_iter()
+                        .chain((!why.is_empty()).then_some(why)),
+                );
+                merge(&mut decision.steps, [row.name]);
+                merge(&mut decision.procedure, remedy.procedure);
+                for edit in remedy.edits {
+                    if !new.iter().any(|other| conflict(&edit, other)) {
+                        self.edits.push((
+                            edit.clone(),
+                            remedy.title.clone(),
+                            edit.words(deployment),
+                        ));
+                        new.push(edit);
+                    }
+                }
+            }
+        }
+        new
+    }
+
+    /// `patched` has the first so many edits.
+    pub fn ranked(mut self, patched: &Deployment, count: usize) -> Vec<Decision> {
+        for decision in &mut self.all {
+            for (index, (edit, _, words)) in
+                self.edits.iter().enumerate().filter(|(_, edit)| edit.1 == decision.title)
+            {
+                let is_in_patch = index < count && !patched.by_hand.contains(edit);
+                merge(
+                    if is_in_patch { &mut decision.patched } else { &mut decision.by_hand },
+                    words.clone(),
+                );
+            }
+        }
+        self.all.iter_mut().for_each(|it| it.by_hand.retain(|words| !it.patched.contains(words)));
+        // What another decision has mended needs none of its own.
+        self.all.retain(|decision| {
+            !decision.is_mended || self.edits.iter().any(|edit| edit.1 == decision.title)
+        });
+        self.all.sort_by_key(|decision| std::cmp::Reverse((decision.outcome, decision.loses_data)));
+        self.all
+    }
+}

@@ -1,0 +1,253 @@
+//! Works out when a member's real quota is full. No run could last that long.
+
+use detsim::language::value::show_size;
+use detsim_deployment::{LauncherKind, Member, Remedy};
+use detsim_record::words::counted;
+
+use super::concern::Concern;
+use super::steps::{Subject, number};
+
+const QUOTA: &str = "quota-backend-bytes";
+const MODE: &str = "auto-compaction-mode";
+const RETENTION: &str = "auto-compaction-retention";
+/// etcd's default quota, and the largest that it recommends.
+const QUOTAS: [u64; 2] = [2 << 30, 8 << 30];
+/// Writes per second, unless the user states a rate.
+const ASSUMED_RATE: u64 = 10;
+const HOUR_S: f64 = 3_600.0;
+/// The interval of kube-apiserver's compactions, and of etcd's in the mode `revision`.
+const INTERVAL_S: f64 = 300.0;
+
+/// In bytes.
+pub fn quota(member: &Member) -> u64 {
+    number(member, QUOTA, QUOTAS[0])
+}
+
+/// The bytes that a revision takes: its value, a key and headers, in leaves that bbolt splits when
+/// they are nine tenths full and have two entries.
+fn revision_bytes(value: u64) -> f64 {
+    let entry = value + 80;
+    let in_leaf = (3_670 / entry).max(2);
+    (16 + in_leaf * entry).next_multiple_of(4_096) as f64 / in_leaf as f64
+}
+
+/// The most revisions that a member's own compaction keeps at a rate; `None` if it is off. A number
+/// without a unit means hours or revisions, and a duration is taken in nanoseconds in both modes.
+fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
+    let count = retention.parse::<i64>().ok();
+    let nanos = detcd::config::value::parse_duration(retention).ok();
+    let amount = count.or(nanos).filter(|amount| *amount > 0)? as f64;
+    let seconds = if count.is_some() { amount * HOUR_S } else { amount / 1e9 };
+    Some(if mode == Some("revision") {
+        amount + rate * INTERVAL_S
+    } else {
+        rate * (seconds + seconds.min(HOUR_S))
+    })
+}
+
+fn show_time(seconds: f64) -> String {
+    match seconds as u64 {
+        seconds @ ..7_200 => counted(seconds / 60, "minutes"),
+        seconds @ ..172_800 => counted(seconds / 3_600, "hours"),
+        seconds => counted(seconds / 86_400, "days"),
+    }
+}
+
+/// How the database of the member with the smallest quota grows.
+pub struct Growth<'a> {
+    subject: &'a Subject<'a>,
+    member: &'a Member,
+    rate: f64,
+    /// The bytes that it begins with.
+    initial: f64,
+    revision_bytes: f64,
+    /// The seconds between the compactions of a client.
+    client_interval: Option<f64>,
+}
+
+impl<'a> Growth<'a> {
+    pub fn of(subject: &'a Subject<'a>) -> Growth<'a> {
+        let member = subject
+            .deployment
+            .understood
+            .iter()
+            .min_by_key(|member| quota(member))
+            .expect("there is a member");
+        let is_of_kubernetes =
+            matches!(member.launcher.kind, LauncherKind::StaticPod | LauncherKind::Rancher)
+                || member.get("cert-file").is_some_and(|path| path.contains("kubernetes"));
+        let stated = subject.conditions.compacted_every.map(|time| time.as_secs_f64());
+        Growth {
+            subject,
+            member,
+            rate: subject.conditions.write_rate.unwrap_or(ASSUMED_RATE) as f64,
+            initial: subject.backup.map_or(0.0, |backup| backup.content.size_bytes as f64),
+            revision_bytes: revision_bytes(subject.conditions.value_bytes),
+            client_interval: stated.or(is_of_kubernetes.then_some(INTERVAL_S)),
+        }
+    }
+
+    fn size(&self, revisions: f64) -> f64 {
+        self.initial + revisions * self.revision_bytes
+    }
+
+    /// The largest size at a rate, which may be infinite. Whichever member leads decides.
+    fn peak(&self, rate: f64) -> f64 {
+        let kept =
+            |member: &Member| retained(member.get(MODE).as_deref(), &member.get(RETENTION)?, rate);
+        let members = self.subject.deployment.understood.iter();
+        let own = members.map(|member| kept(member).unwrap_or(f64::INFINITY)).fold(0.0, f64::max);
+        self.size(self.client_interval.map_or(own, |interval| own.min(2.0 * interval * rate)))
+    }
+
+    /// The result, as a sentence.
+    pub fn forecast(&self) -> String {
+        let quota = quota(self.member);
+        let peak = self.peak(self.rate);
+        let load = format!(
+            "At {} of {} a second",
+            counted(self.rate as u64, "writes"),
+            show_size(self.subject.conditions.value_bytes)
+        );
+        let client = self
+            .client_interval
+            .map(|interval| format!(", with a client that compacts every {}", show_time(interval)));
+        let client = client.unwrap_or_default();
+        let shown = show_size(quota);
+        match peak < quota as f64 {
+            true => format!(
+                "{load}{client}, the database stays below {:.0} % of its quota of {shown}.",
+                (100.0 * peak / quota as f64).ceil()
+            ),
+            false => format!(
+                "{load}{client}, the quota of {shown} is full in {}.",
+                show_time((quota as f64 - self.initial) / self.rate / self.revision_bytes)
+            ),
+        }
+    }
+
+    pub fn concerns(&self) -> Vec<Concern> {
+        let deployment = self.subject.deployment;
+        let member = self.member;
+        let quota = quota(member) as f64;
+        let peak = self.peak(self.rate);
+        let mut all = Vec::new();
+        // With a rate that is only assumed, it fails only if hardly any cluster could live with it.
+        let is_fatal = self.subject.conditions.write_rate.is_some()
+            || member.get(RETENTION).is_some_and(|it| it != "0") && self.peak(1.0) >= quota;
+        let mut needed = peak;
+        if peak >= quota.max(QUOTAS[0] as f64) && peak > self.size(self.rate * 2.0 * INTERVAL_S) {
+            let hourly = self.size(self.rate * 2.0 * HOUR_S);
+            let retention;
+            (retention, needed) = if hourly < quota.max(QUOTAS[0] as f64) {
+                ("1h", hourly)
+            } else {
+                ("5m", self.size(self.rate * 2.0 * INTERVAL_S))
+            };
+            let edits =
+                [deployment.set(MODE, "periodic"), deployment.set(RETENTION, retention)].concat();
+            let remedy = Remedy::new(
+                format!("Set {RETENTION} to {retention}, in the mode periodic."),
+                edits,
+            );
+            let remedy = remedy.then("Clients can then no longer read or watch older revisions. If one of them compacts, \
+                 say so with --load compacted-every=TIME instead.");
+            all.push(Concern {
+                why: format!("{} {}", self.retention(), self.forecast()),
+                is_fatal,
+                remedy,
+            });
+        }
+        if needed >= quota {
+            let raised = QUOTAS.into_iter().find(|quota| needed < *quota as f64);
+            let remedy = raised.map_or(
+                Remedy::new("Write less, or divide the data among clusters.", []),
+                |raised| {
+                    Remedy::new(
+                        format!("Raise {QUOTA} to {}.", show_size(raised)),
+                        deployment.set(QUOTA, &raised.to_string()),
+                    )
+                },
+            );
+            all.push(Concern {
+                why: format!("{}: {}", member.place_of(QUOTA), self.forecast()),
+                is_fatal,
+                remedy,
+            });
+        }
+        all.extend(self.volume().into_iter().chain(self.limits()));
+        all
+    }
+
+    fn retention(&self) -> String {
+        let mode = self.member.get(MODE);
+        let place = self.member.place_of(RETENTION);
+        let value = self.member.get(RETENTION).unwrap_or_default();
+        match retained(mode.as_deref(), &value, 0.0) {
+            None => format!("{place}: etcd never compacts its history."),
+            Some(count) if count > 0.0 => {
+                format!("{place}: In the mode revision, {value} means {count} revisions.")
+            }
+            Some(_) if value.parse::<u64>().is_ok() => {
+                format!("{place}: {value} means {value} hours of history.")
+            }
+            Some(_) => format!("{place}: etcd keeps {value} of history."),
+        }
+    }
+
+    /// Where the settings or the load exceed what etcd is made for.
+    fn limits(&self) -> Option<Concern> {
+        let value = self.subject.conditions.value_bytes;
+        let request = number(self.member, "max-request-bytes", 3 << 19);
+        if value >= request {
+            let why = format!("etcd refuses a request of more than {}.", show_size(request));
+            return Some(Concern {
+                why,
+                is_fatal: true,
+                remedy: Remedy::new("Write smaller values, or raise max-request-bytes.", []),
+            });
+        }
+        let why = format!(
+            "{}: etcd suggests at most 8GB, since it maps the database into memory.",
+            self.member.place_of(QUOTA)
+        );
+        (quota(self.member) > QUOTAS[1]).then(|| {
+            Concern::warning(why, Remedy::new(format!("Lower {QUOTA}, if the data fits."), []))
+        })
+    }
+
+    /// A quota must stop writes before the disk is full.
+    fn volume(&self) -> Option<Concern> {
+        let capacity = self.member.capacity()?;
+        let quota = quota(self.member);
+        let why = format!(
+            "The volume of {} is full before the quota of {} is, and etcd then exits.",
+            show_size(capacity),
+            show_size(quota)
+        );
+        // A defragmentation needs a second copy, and the WAL needs room too.
+        let remedy = Remedy::new(
+            format!(
+                "Enlarge the volumes to {}, or lower {QUOTA}.",
+                show_size(quota.saturating_mul(3))
+            ),
+            [],
+        );
+        (capacity <= quota).then(|| Concern::warning(why, remedy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_means_what_etcd_takes_it_for() {
+        let kept = |mode, retention| retained(Some(mode), retention, 1.0);
+        assert_eq!(kept("revision", "1h"), Some(3.6e12 + 300.0));
+        assert_eq!(kept("revision", "1000"), Some(1_300.0));
+        assert_eq!(kept("periodic", "10"), Some(11.0 * HOUR_S));
+        assert_eq!(kept("periodic", "5m"), Some(600.0));
+        assert_eq!([kept("periodic", "0s"), kept("periodic", "0")], [None, None]);
+    }
+}

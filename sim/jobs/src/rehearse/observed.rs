@@ -1,0 +1,249 @@
+//! Reads from the record of a step what an operator wants to know.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detsim::run::measure::{self, Sample};
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::words::{counted, cut, seconds};
+use detsim_record::{
+    LogEvent, LogLevel, NewData, OutageSummary, Outcome, ProcessExit, Rule, RunRecord, Severity,
+    Time,
+};
+use detsim_reports::rehearsal::Lost;
+
+use super::scripts::Scripts;
+
+/// The most characters of a message from etcd that a row shows.
+const QUOTED_MAX: usize = 240;
+
+/// The findings that say that acknowledged data is gone.
+const LOSSES: [Rule; 6] = [
+    Rule::LostWrite,
+    Rule::LostWriteInLog,
+    Rule::LostElement,
+    Rule::LostUpdate,
+    Rule::ReplicaDivergence,
+    Rule::ModelDivergence,
+];
+
+/// What a run showed.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    /// What clients saw, and which members exited, in sentences.
+    pub seen: Vec<String>,
+    /// See `Row::outage`.
+    pub outage: Option<OutageSummary>,
+    /// See `Row::outages`.
+    pub outages: Vec<(&'static str, OutageSummary)>,
+    /// See `Row::lost`.
+    pub lost: Option<Lost>,
+    /// A member exited without being asked to.
+    pub has_exits: bool,
+    /// Clients have seen more than one Raft term.
+    pub has_election: bool,
+    pub was_restarted_by_probe: bool,
+    /// How long it took from the beginning of a restore until all members served.
+    pub recovery: Option<Duration>,
+    pub scripts: Scripts,
+}
+
+impl Observed {
+    pub fn of(run: &RunRecord) -> Observed {
+        let exits = exits(run);
+        let scripts = Scripts::of(run);
+        let mut seen = match scripts.failure().filter(|_| run.primary().is_some()) {
+            Some(failure) => vec![failure],
+            None => {
+                failure(run).into_iter().chain(exits.clone().or_else(|| complaint(run))).collect()
+            }
+        };
+        seen.extend(
+            errors(run).filter(|_| run.execution.has_workloads && run.history.apps.is_empty()),
+        );
+        let began = began(run);
+        let measured = run.history.operations.iter().filter(|it| it.invoked >= began);
+        let terms = BTreeSet::from_iter(
+            measured.filter_map(|it| Some(it.reply()?.header.raft_term)).filter(|term| *term > 0),
+        );
+        let mut observed = Observed {
+            scripts,
+            has_election: terms.len() > 1,
+            recovery: recovery(run),
+            was_restarted_by_probe: run
+                .findings
+                .iter()
+                .any(|finding| finding.is(Rule::ExpectProbe)),
+            seen,
+            lost: lost(run),
+            has_exits: exits.is_some(),
+            ..Observed::default()
+        };
+        if run.execution.has_workloads {
+            (observed.outage, observed.outages) = measure::outage_summaries(&run.history);
+        }
+        observed
+    }
+
+    /// Whether an outage was longer than this, or never ended.
+    pub fn exceeds(&self, limit: Duration) -> bool {
+        self.outage.is_some_and(|outage| outage.has_open || outage.longest.lasts > limit)
+    }
+}
+
+/// When the step itself began, after the cluster's past.
+fn began(run: &RunRecord) -> Time {
+    measure::period(&run.history, run.history.ended).start
+}
+
+/// Why the run did not pass, unless that is told as a loss or as an exit.
+fn failure(run: &RunRecord) -> Option<String> {
+    let Some(primary) = run.primary() else {
+        return (!run.reason.is_empty())
+            .then(|| format!("The step could not be judged: {}.", run.reason));
+    };
+    if let Some(probe) = run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe)) {
+        return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
+    }
+    let is_told = primary.severity == Severity::Crash && exits(run).is_some();
+    match (primary.known_rule(), Diagnosis::of(run)) {
+        _ if is_told => None,
+        (Some(Rule::ExpectRunning), _) => Some("A member stayed down.".to_owned()),
+        (Some(Rule::ExpectAnswer), _) if !run.history.apps.is_empty() => {
+            Some("The deleted key did not come back.".to_owned())
+        }
+        (Some(Rule::ExpectReady), _) => Some("A member did not come to serve clients.".to_owned()),
+        (_, diagnosis) => diagnosis.map(|it| cut(&without_faults(&it.sentence), 2 * QUOTED_MAX)),
+    }
+}
+
+/// The `error` fields of the warnings and errors among some lines.
+fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator<Item = &'a str> {
+    let fields = lines.filter(|it| it.level >= LogLevel::Warn).flat_map(|line| &line.fields);
+    fields.filter(|(name, _)| name == "error").map(|(_, error)| error.as_str())
+}
+
+/// The first member that exited by itself, or script that failed, with its reason.
+fn exits(run: &RunRecord) -> Option<String> {
+    let is_done = |exit: &ProcessExit| exit.code == 0 && run.history.app_on(exit.member).is_some();
+    let exit = run.history.exits.iter().find(|it| !it.requested && !is_done(it))?;
+    // The last words of a member that its peers have refused are only that it is stopping.
+    let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
+    let refusals = lines.filter(|it| it.message == "server error" && it.at <= exit.at);
+    let reason = cut(logged_errors(refusals).last().unwrap_or(&exit.reason), QUOTED_MAX);
+    let name = &run.history.members[exit.member.0].0;
+    Some(format!("{name} exited with code {}: \"{reason}\".", exit.code))
+}
+
+/// For a step that failed, the error of a connection that members logged most often.
+fn complaint(run: &RunRecord) -> Option<String> {
+    run.primary().filter(|it| it.severity != Severity::Safety)?;
+    let with = |text: &str| {
+        let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
+        most_frequent(errors.filter(|it| it.contains(text)))
+    };
+    // An earlier one causes the later ones.
+    let (_, error) = ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(with)?;
+    Some(format!("Members logged \"{}\".", cut(error, QUOTED_MAX)))
+}
+
+fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a str)> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    counts.into_iter().map(|(text, count)| (count, text)).max()
+}
+
+/// How many requests failed after their clients' retries, and with which error most often.
+fn errors(run: &RunRecord) -> Option<String> {
+    let history = &run.history;
+    let period = measure::period(history, history.ended);
+    let mut samples = measure::samples(history, history.ended);
+    samples.retain(|it| it.due >= period.start);
+    let errors = samples.iter().filter_map(|it| match it.operation.outcome.as_ref()? {
+        Outcome::Ok(_) => None,
+        Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
+    });
+    let all = counted(samples.len(), "requests");
+    let failed = errors.clone().count();
+    Some(match most_frequent(errors) {
+        _ if samples.is_empty() => return None,
+        None => match samples.iter().map(|it| it.latency).max() {
+            Some(slowest @ 1_000_000_000..) => {
+                format!(
+                    "None of {all} failed, but some waited for up to {} s.",
+                    seconds(slowest, 1)
+                )
+            }
+            _ => format!("None of {all} failed."),
+        },
+        Some((count, error)) => {
+            let share = if count < failed { ", most often" } else { "" };
+            let has_failed = |sample: &&Sample<'_>| {
+                sample.operation.outcome.is_some() && sample.operation.reply().is_none()
+            };
+            let times = || samples.iter().filter(has_failed).map(|it| it.due);
+            let span = seconds(times().max()?.since(times().min()?).as_nanos() as u64, 1);
+            let span = if failed > 1 { format!(" within {span} s") } else { String::new() };
+            format!("{failed} of {all} failed{span}{share} with \"{}\".", cut(error, QUOTED_MAX))
+        }
+    })
+}
+
+/// When the first restore after a time began.
+fn restore_began(run: &RunRecord, since: Time) -> Option<Time> {
+    let mut changes = run.history.facts().processes.data_changes.iter();
+    Some(changes.find(|change| change.data == NewData::Restored && change.at >= since)?.at)
+}
+
+fn recovery(run: &RunRecord) -> Option<Duration> {
+    let history = &run.history;
+    // A script's restore shows only when its member starts.
+    let script = history.apps.iter().find(|app| history.app_name(app).starts_with("restore-"));
+    let began = match script {
+        Some(script) => history.facts().processes.starts(script.host?).next()?,
+        None => restore_began(run, Time::ZERO)?,
+    };
+    let ready = |&(member, entered): &(_, Time)| {
+        run.internals
+            .ready
+            .iter()
+            .find(|it| it.member == member && it.at >= entered)
+            .map(|it| it.at)
+    };
+    let served: Vec<Time> =
+        history.restored.last()?.entered.iter().map(ready).collect::<Option<_>>()?;
+    served.iter().max().filter(|at| **at > began).map(|at| at.since(began))
+}
+
+fn lost(run: &RunRecord) -> Option<Lost> {
+    let mut findings = run.findings.iter().chain(&run.expected);
+    if findings.any(|finding| LOSSES.iter().any(|rule| finding.is(*rule))) {
+        return Some(Lost::Acknowledged);
+    }
+    if !run.verdict.is_green() {
+        return None;
+    }
+    let writes = || {
+        run.history
+            .operations
+            .iter()
+            .filter(|request| request.call.is_write() && request.reply().is_some())
+    };
+    if let (Some(began), Some(restored)) =
+        (restore_began(run, began(run)), run.history.restored.last())
+    {
+        let saved = run.history.operations[restored.saved.0 as usize].invoked;
+        let later = writes().filter(|it| (saved..began).contains(&it.completed)).count();
+        return Some(Lost::SinceBackup(later));
+    }
+    writes().next().map(|_| Lost::Nothing)
+}
+
+/// A diagnosis lists the faults before it. Those include the cluster's past, and the step says
+/// more.
+fn without_faults(sentence: &str) -> String {
+    match sentence.split_once(" after ") {
+        Some((what, rest)) => format!("{what}{}", rest.find(": ").map_or(".", |at| &rest[at..])),
+        None => sentence.to_owned(),
+    }
+}

@@ -1,0 +1,127 @@
+//! The user's own backup and restore scripts, as applications of the step `runbook`.
+
+use detsim::language::apps;
+use detsim::language::value::quoted;
+use detsim_deployment::{Deployment, Guess, LauncherKind, Topic, initial_cluster};
+use detsim_results::command;
+
+/// The user's scripts. The step `runbook` runs only if there is one that restores.
+#[derive(Clone, Debug)]
+pub struct Runbook {
+    /// The restore script, with its arguments. It runs as root on every member's host.
+    pub restore_script: Option<String>,
+    /// The script that makes its backup, on the first member's host. Without it, detsim saves a
+    /// snapshot.
+    pub backup_script: Option<String>,
+    /// The absolute path at which the scripts keep backups. It is copied to all members.
+    pub backup_dir: String,
+    /// The name of the snapshot, if no script makes it.
+    pub backup_name: String,
+    /// What the operator types when a script asks. If it is empty, that is yes, or y.
+    pub answer: Vec<String>,
+}
+
+impl Default for Runbook {
+    fn default() -> Runbook {
+        Runbook {
+            restore_script: None,
+            backup_script: None,
+            backup_dir: Runbook::BACKUP_DIR.to_owned(),
+            backup_name: Runbook::BACKUP_NAME.to_owned(),
+            answer: Vec::new(),
+        }
+    }
+}
+
+impl Runbook {
+    /// The default of `backup_dir`.
+    pub const BACKUP_DIR: &str = "/var/backups/etcd";
+    /// The default of `backup_name`.
+    pub const BACKUP_NAME: &str = "snapshot.db";
+
+    /// The guess that scripts rest on, if their hosts cannot be simulated.
+    pub(super) fn guess(&self, deployment: &Deployment) -> Option<Guess> {
+        let launcher = &deployment.members[0].launcher;
+        let is_foreign = matches!(
+            launcher.kind,
+            LauncherKind::Pod | LauncherKind::Container | LauncherKind::Rancher
+        );
+        (is_foreign && self.restore_script.is_some()).then(|| Guess {
+            topic: Topic::Scripts,
+            what: format!("Scripts find a unit of systemd in place of {}.", launcher.words()),
+            settled_by: "Try your scripts on a test cluster.".to_owned(),
+        })
+    }
+
+    /// The path of the snapshot on the hosts.
+    pub(super) fn snapshot(&self) -> String {
+        format!("{}/{}", self.backup_dir, self.backup_name)
+    }
+
+    /// What the operator is taken to answer, if the restore script asks and the user has not said.
+    pub(super) fn guessed_answer(&self) -> Option<&'static str> {
+        let (_, words) =
+            apps::split(self.restore_script.as_ref().filter(|_| self.answer.is_empty())?)?;
+        let text = std::fs::read_to_string(&words[0]).ok()?;
+        let question = text.find("read ")?;
+        ["yes", "YES"].into_iter().find(|answer| text[question..].contains(answer)).or(Some("y"))
+    }
+
+    /// The `app` statements of the scripts, and of the operator who starts etcd after them. Those
+    /// of the restore come second: `enumerate` arms a crash point where its script is declared.
+    pub(super) fn apps(&self, deployment: &Deployment) -> [Vec<String>; 2] {
+        let mut restores = Vec::new();
+        let names = deployment.names();
+        let mut apps = Vec::new();
+        let answers =
+            self.guessed_answer().map_or(self.answer.join("\n"), |answer| [answer; 5].join("\n"));
+        let app = |name: &str, index: usize, script: &str| {
+            let typed = format!("{script} <<<{}", command::line([&*answers]));
+            let command = format!(
+                "{} {}",
+                variables(deployment, index),
+                command::line(["bash", "-c", &typed])
+            );
+            format!("app {name} on={} cmd={}", names[index], quoted(&command))
+        };
+        if let Some(script) = &self.backup_script {
+            let make = quoted(&command::line(["mkdir", "-p", &self.backup_dir]));
+            apps.push(format!("app make-backup-dir on={} cmd={make} retry=1s", names[0]));
+            apps.extend([
+                app("first-backup", 0, script) + " retry=10s",
+                app("second-backup", 0, script),
+            ]);
+        }
+        for (index, (host, member)) in deployment.hosts().enumerate() {
+            let unit =
+                if member.launcher.kind == LauncherKind::StaticPod { "kubelet" } else { "etcd" };
+            restores.push(
+                app(
+                    &format!("restore-{host}"),
+                    index,
+                    self.restore_script.as_deref().unwrap_or_default(),
+                ) + " retry=1s",
+            );
+            apps.push(format!(
+                "app operator-{host} on={host} cmd=\"systemctl start --no-block {unit}\""
+            ));
+        }
+        [apps, restores]
+    }
+}
+
+/// The variables that tell a script on which member it runs, as in etcd's environment file.
+fn variables(deployment: &Deployment, index: usize) -> String {
+    let member = &deployment.members[index];
+    let all = [
+        ("NAME", Some(member.name())),
+        ("DATA_DIR", member.get("data-dir").map(|it| format!("/{}", it.trim_start_matches('/')))),
+        ("INITIAL_ADVERTISE_PEER_URLS", member.get("initial-advertise-peer-urls")),
+        ("ADVERTISE_CLIENT_URLS", member.get("advertise-client-urls")),
+        ("INITIAL_CLUSTER", Some(initial_cluster(&deployment.members))),
+    ];
+    let assign = |(name, value): (&str, Option<String>)| {
+        Some(format!("ETCD_{name}={}", command::line([&*value?])))
+    };
+    all.into_iter().filter_map(assign).collect::<Vec<String>>().join(" ")
+}

@@ -1,0 +1,181 @@
+//! Says why the step `runbook` has failed, and whether that is the scripts' fault.
+
+use detsim_deployment::Remedy;
+use detsim_record::words::cut;
+use detsim_record::{RunRecord, ScriptCommand};
+
+use super::concern::Concern;
+use super::steps::Subject;
+
+/// The programs that need services which the sandbox lacks.
+const UNSERVED: [&str; 12] = [
+    "aws", "curl", "nc", "wget", "az", "ctr", "docker", "gsutil", "kubeadm", "nerdctl", "podman",
+    "pgrep",
+];
+
+/// What the scripts of a run did.
+#[derive(Clone, Debug, Default)]
+pub struct Scripts {
+    /// The last command that restores a snapshot.
+    restore: Option<ScriptCommand>,
+    /// The command at which a script has failed.
+    failed: Option<ScriptCommand>,
+    /// A script has exited with an error.
+    has_failed: bool,
+    /// The first sign that a script needs something which only the sandbox lacks.
+    lack: Option<String>,
+    /// A member has started from what they restored, and whether with a raised revision.
+    is_bumped: Option<bool>,
+}
+
+fn program(command: &ScriptCommand) -> &str {
+    command.line.split(' ').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
+}
+
+fn is_lack(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let has = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
+    let lacks_file = line.contains("no such file")
+        && has(&["/etc", "/home", "/opt", "/root", "/usr", "cannot move", "cannot create"]);
+    // A real host has more certificates than those that etcd's settings name.
+    let lacks_certificate = has(&[".crt", ".key", ".pem"])
+        && has(&["cannot read", "not readable", "not found", "not exist", "missing"]);
+    lacks_file
+        || lacks_certificate
+        || has(&[
+            "command not found",
+            ": not found",
+            "read-only file system",
+            "in the sandbox",
+            "invalid user",
+        ])
+}
+
+impl Scripts {
+    pub fn of(run: &RunRecord) -> Scripts {
+        let history = &run.history;
+        let commands = || history.apps.iter().flat_map(|app| &app.commands);
+        let failed_app = history
+            .own_exits()
+            .filter(|exit| exit.code != 0)
+            .find_map(|exit| history.app_on(exit.member));
+        let restore = commands().rfind(|command| {
+            program(command).contains("etcd")
+                && command.line.contains(" snapshot ")
+                && command.line.contains(" restore")
+        });
+        let last = failed_app
+            .and_then(|app| app.commands.iter().rfind(|it| it.has_failed && !it.error.is_empty()));
+        let logs = history.apps.iter().filter_map(|app| run.evidence.logs.get(app.host?.0));
+        let printed =
+            logs.flat_map(|log| &log.lines).map(|line| &line.message).find(|line| is_lack(line));
+        let is_unfinished = history
+            .exits
+            .iter()
+            .any(|exit| exit.requested && history.app_on(exit.member).is_some());
+        let is_stand_in = |command: &ScriptCommand| {
+            ["kubectl", "crictl"].contains(&program(command))
+                && (failed_app.is_some() || is_unfinished)
+        };
+        let unserved = commands().find(|command| {
+            command.has_failed && UNSERVED.contains(&program(command)) || is_stand_in(command)
+        });
+        let refused = commands()
+            .find(|command| command.has_failed && command.error.contains("in the sandbox"));
+        let quote = |command: &ScriptCommand| format!("`{}`", command.line);
+        let began = history
+            .apps
+            .iter()
+            .filter_map(|app| history.facts().processes.starts(app.host?).next())
+            .min();
+        let restored = history
+            .restored
+            .iter()
+            .rfind(|it| it.entered.iter().any(|(_, at)| began.is_some_and(|began| began < *at)));
+        Scripts {
+            failed: restore.filter(|it| it.has_failed).or(last).cloned(),
+            restore: restore.cloned(),
+            has_failed: failed_app.is_some(),
+            lack: refused
+                .map(quote)
+                .or(printed.map(|line| format!("\"{}\"", cut(line, 200))))
+                .or(unserved.map(quote)),
+            is_bumped: restored.map(|restored| restored.bumped > 0),
+        }
+    }
+
+    /// The command that failed and its error, as a sentence.
+    pub fn failure(&self) -> Option<String> {
+        self.failed
+            .as_ref()
+            .map(|command| format!("`{}` failed: \"{}\".", command.line, command.error))
+    }
+
+    /// Why a failure says nothing about the scripts, and what would settle it.
+    pub fn excuse(&self, subject: &Subject<'_>) -> Option<Concern> {
+        let runbook = subject.runbook;
+        let excuse = |why: String, title: &str| Some(Concern::warning(why, Remedy::new(title, [])));
+        let lacks_snapshot = runbook.backup_script.is_none()
+            && self.restore.as_ref().is_none_or(|it| it.error.contains("no such file"));
+        let has_stopped_itself = self.has_failed
+            && self
+                .failed
+                .as_ref()
+                .is_none_or(|it| it.line.contains(".sh") || it.error.contains("o such file"));
+        match (&self.restore, &self.lack, runbook.guessed_answer()) {
+            (Some(restore), ..)
+                if restore.has_failed
+                    && !lacks_snapshot
+                    && !restore.error.contains("not empty") =>
+            {
+                None
+            }
+            (_, Some(lack), _) => excuse(
+                format!("The script needs what the sandbox lacks: {lack}."),
+                "Try the script on a real host, or without that part.",
+            ),
+            (None, _, Some(answer)) => excuse(
+                format!("The script restored nothing, with the answer `{answer}`."),
+                "Give the script its arguments, and its answers with --answer.",
+            ),
+            _ if lacks_snapshot && (has_stopped_itself || self.restore.is_some()) => excuse(
+                format!(
+                    "The script may not have found its snapshot, which is {}.",
+                    runbook.snapshot()
+                ),
+                "Give the script its arguments, or name its snapshot with --backup-dir and --backup-name.",
+            ),
+            _ => None,
+        }
+    }
+
+    /// What to change in the scripts.
+    pub fn concern(&self, subject: &Subject<'_>, has_passed: bool) -> Option<Concern> {
+        let (why, title) = match &self.restore {
+            _ if has_passed && (self.is_bumped != Some(false) || !subject.can_bump()) => {
+                return None;
+            }
+            _ if has_passed => (
+                "Without them, clients see the revision go back.",
+                "Add --bump-revision and --mark-compacted to your restore.",
+            ),
+            Some(restore) if program(restore) == "etcdctl" && !subject.is_older_than(6, 0) => {
+                ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", "Restore with etcdutl.")
+            }
+            Some(restore) if subject.size() > 1 && !restore.line.contains("--initial-cluster") => (
+                "Without them, each member becomes a cluster of its own.",
+                "Restore with --name, --initial-cluster and --initial-advertise-peer-urls.",
+            ),
+            Some(restore)
+                if !restore.has_failed && !self.has_failed && self.is_bumped.is_none() =>
+            {
+                (
+                    "The script restores the snapshot, but no member starts from the result.",
+                    "Restore into the data directory that etcd uses, and restart etcd.",
+                )
+            }
+            _ => ("", "Mend the script."),
+        };
+        Some(Concern::warning(why, Remedy::new(title, [])))
+    }
+}

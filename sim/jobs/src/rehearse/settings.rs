@@ -1,0 +1,258 @@
+//! Finds the settings that have no effect on a release, and what replaces them.
+//!
+//! The binary itself is asked which flags it has, so a patched one is judged correctly. No release
+//! says which keys of a configuration file it knows; those are taken from detcd, whose tests
+//! compare them with each release.
+
+use detcd::config::CompatVersion;
+use detcd::config::flags::{Effect, TABLE, file_keys};
+use detsim::language::flags::{CONFIG_FILE, is_flag};
+use detsim::language::nearest;
+use detsim::world::Launch;
+use detsim_deployment::{Deployment, Edit, Member, Remedy, Setting, Source};
+use detsim_servers::Server;
+
+use super::concern::Concern;
+
+const GATES: &str = "feature-gates";
+
+/// Variables that begin with `ETCD_`, and that etcd reads although they set no flag.
+const NO_FLAGS: [&str; 3] = ["ETCD_VERIFY", "ETCD_UNSUPPORTED_ARCH", "ETCD_CLIENT_DEBUG"];
+
+/// A setting that a server does not act on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ineffective {
+    pub setting: Setting,
+    /// What becomes of it, as the rest of a sentence about it.
+    pub fate: String,
+    /// The server exits because of it.
+    pub is_fatal: bool,
+    /// The flag that the server has in its place, with its value.
+    pub successor: Option<(String, String)>,
+}
+
+/// The settings of all members that have no effect on a server, each once.
+fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
+    let mut all: Vec<Ineffective> = Vec::new();
+    for member in &deployment.members {
+        let repeated = member.overridden.iter().map(|setting| Ineffective {
+            setting: setting.clone(),
+            fate: "is overridden by a later one of the same name".to_owned(),
+            is_fatal: false,
+            successor: (setting.flag() == GATES).then(|| (GATES.to_owned(), setting.value.clone())),
+        });
+        all.extend(
+            member.written().into_iter().filter_map(|it| judge(member, it, server)).chain(repeated),
+        );
+    }
+    all.sort();
+    all.dedup_by(|one, other| {
+        (&one.setting.place, &one.setting.name) == (&other.setting.place, &other.setting.name)
+    });
+    all
+}
+
+fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffective> {
+    let flag = setting.flag();
+    let version = &server.version;
+    if setting.source == Source::Variable
+        && (!setting.name.starts_with("ETCD_") || NO_FLAGS.contains(&&*setting.name))
+    {
+        return None;
+    }
+    let is_known = match setting.source {
+        Source::Key => knows_key(server, &setting),
+        _ => has(server, &flag, &setting.value),
+    };
+    let fate = match setting.source {
+        Source::Flag if !is_known => format!("makes {version} exit"),
+        Source::Flag | Source::Variable if member.file_path().is_some() && flag != CONFIG_FILE => {
+            "is ignored, as are all flags and variables beside a configuration file".to_owned()
+        }
+        // An empty value asks for the default.
+        _ if setting.value.is_empty() => return None,
+        Source::Variable if !is_known => format!("is ignored by {version}, which logs a warning"),
+        Source::Key if !is_known => format!("is ignored by {version} without a word"),
+        _ => unused(member, &flag)?.to_owned(),
+    };
+    let is_lost = member.file_path().is_some()
+        && setting.source != Source::Key
+        && member.setting(&flag).is_some_and(|it| it.source != Source::Key);
+    let successor = match is_known {
+        true => {
+            (is_lost && !flag.ends_with("-file")).then(|| (flag.clone(), setting.value.clone()))
+        }
+        false => successor(server, &flag, &setting.value)
+            .or_else(|| meant(server, &flag, &setting.value)),
+    };
+    let is_fatal = setting.source == Source::Flag && !is_known;
+    Some(Ineffective { setting, fate, is_fatal, successor })
+}
+
+fn has(server: &Server, flag: &str, value: &str) -> bool {
+    // A server that cannot be run fails the first step.
+    server.has_flag(flag, value).unwrap_or(true)
+}
+
+fn knows_key(server: &Server, setting: &Setting) -> bool {
+    let keys = file_keys(match server.release.map(|it| it.minor) {
+        Some(..=5) => CompatVersion::V3_5,
+        Some(6) => CompatVersion::V3_6,
+        _ => CompatVersion::V3_7,
+    });
+    let is_ours = |flag: &str| TABLE.iter().any(|it| it.name == flag);
+    // Go prefers the field whose case matches too.
+    let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
+    match alike.min_by_key(|key| key.path != setting.name).map(|it| it.effect) {
+        // An older patch may lack it.
+        Some(Effect::Sets(flag)) => !is_ours(flag) || has(server, flag, &setting.value),
+        Some(effect) => effect != Effect::Unused,
+        None => {
+            !is_ours(&setting.name) && !setting.name.contains('.') && has(server, &setting.name, "")
+        }
+    }
+}
+
+/// Why a flag that the server knows does nothing with the member's other settings.
+fn unused(member: &Member, flag: &str) -> Option<&'static str> {
+    let is_of_tls = |name: &str| {
+        ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(&name)
+    };
+    let has_https = |flag: &str| member.list(flag).iter().any(|url| url.starts_with("https:"));
+    let serves_https = ["client", "client-http", "metrics"]
+        .iter()
+        .any(|it| has_https(&format!("listen-{it}-urls")));
+    let is_off = |flag: &str| member.get(flag).is_none_or(|it| ["0", "false"].contains(&&*it));
+    match flag.strip_prefix("peer-") {
+        _ if is_off(flag) => None,
+        Some(name)
+            if is_of_tls(name)
+                && !has_https("listen-peer-urls")
+                && !member.get("initial-cluster")?.contains("https:") =>
+        {
+            Some("protects nothing, because no peer URL begins with https")
+        }
+        None if is_of_tls(flag) && !serves_https => {
+            Some("protects nothing, because no client URL begins with https")
+        }
+        None if flag == "auto-compaction-mode" && is_off("auto-compaction-retention") => {
+            Some("does nothing without auto-compaction-retention")
+        }
+        _ => None,
+    }
+}
+
+/// The flag or feature gate under which a server has a setting of another release.
+fn successor(server: &Server, flag: &str, value: &str) -> Option<(String, String)> {
+    let flags = vec![(flag.to_owned(), value.to_owned())];
+    let launch = Launch { flags, is_translated: true, ..Launch::default() };
+    let mut translated = server.flags(&launch).ok().filter(|_| is_flag(flag))?;
+    translated.pop().filter(|(name, _)| name != flag && translated.is_empty())
+}
+
+/// The flag of which a name is a misspelling.
+fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
+    let flag = nearest(name, TABLE.iter().map(|flag| flag.name))
+        .filter(|_| !is_flag(name) && !name.starts_with('.'))?;
+    let is_harmful = ["force-new-cluster", "unsafe-no-fsync"].contains(&&*flag);
+    (has(server, &flag, "") && !is_harmful).then(|| (flag, value.to_owned()))
+}
+
+/// The settings that have an effect on the first server, and none on the second.
+pub fn lost_in_upgrade(deployment: &Deployment, servers: &[Server]) -> Vec<Ineffective> {
+    let [old, new] = servers else { return Vec::new() };
+    let before = ineffective(deployment, old);
+    let mut after = ineffective(deployment, new);
+    after.retain(|new| {
+        before.iter().all(|old| (&old.setting, old.is_fatal) != (&new.setting, new.is_fatal))
+    });
+    after
+}
+
+/// The edits that replace settings by their successors, or else remove them. A member has one list
+/// of feature gates, so those are merged.
+fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
+    let mut edits = Vec::new();
+    for member in &deployment.members {
+        let written = [member.written(), member.overridden.clone()].concat();
+        let mut gates = Vec::new();
+        for ineffective in all.iter().filter(|ineffective| {
+            written.iter().any(|own| {
+                (&own.place, &own.name) == (&ineffective.setting.place, &ineffective.setting.name)
+            })
+        }) {
+            edits.push(Edit::Remove(ineffective.setting.clone()));
+            match &ineffective.successor {
+                Some((flag, value)) if flag == GATES => gates.push(value.clone()),
+                Some((flag, value)) => edits.push(member.edit(flag, value)),
+                None => {}
+            }
+        }
+        edits.extend(
+            (!gates.is_empty())
+                .then(|| member.edit(GATES, &[gates, member.list(GATES)].concat().join(","))),
+        );
+    }
+    edits
+}
+
+/// The deployment with settings that both servers take.
+pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
+    let mut lost = lost_in_upgrade(deployment, servers);
+    for setting in &mut lost {
+        setting.successor.take_if(|(flag, value)| !has(&servers[0], flag, value));
+    }
+    let edits = replacements(deployment, &lost);
+    deployment.with(|member| edits.iter().for_each(|edit| member.apply(edit)))
+}
+
+/// What to do about the settings without an effect, before the upgrade or after it.
+pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
+    let lost = lost_in_upgrade(deployment, servers)
+        .into_iter()
+        .map(|it| Ineffective { is_fatal: true, ..it });
+    let mut all = Vec::from_iter(lost.chain(ineffective(deployment, &servers[0])));
+    let mut concerns = Vec::new();
+    let mut add = |group: &[Ineffective], remedy: &Remedy| {
+        concerns.extend(group.iter().map(|Ineffective { setting, fate, is_fatal, .. }| Concern {
+            why: format!("{}: {} {fate}.", setting.place, setting.spelled()),
+            is_fatal: *is_fatal,
+            remedy: remedy.clone(),
+        }));
+    };
+    // Renaming keeps a value that was withheld.
+    for ineffective in all.extract_if(.., |ineffective| {
+        ineffective.successor.is_some() && !is_flag(&ineffective.setting.flag())
+    }) {
+        let Setting { place, name, source, .. } = &ineffective.setting;
+        let meant = source.name_of(&ineffective.successor.as_ref().expect("it has one").0);
+        add(
+            std::slice::from_ref(&ineffective),
+            &Remedy::new(format!("Rename {name} to {meant}."), [place.replace(name, &meant)]),
+        );
+    }
+    // A patch would turn these off until the upgrade.
+    let is_early = |ineffective: &mut Ineffective| {
+        ineffective.successor.as_ref().is_some_and(|(flag, value)| !has(&servers[0], flag, value))
+    };
+    let early = Vec::from_iter(all.extract_if(.., is_early));
+    let mut remedy =
+        Remedy::new("Replace these settings at the moment that you upgrade each member.", []);
+    remedy.procedure =
+        replacements(deployment, &early).iter().filter_map(|edit| edit.words(deployment)).collect();
+    add(&early, &remedy);
+    // Removing any other would only hide that it does not do what was meant.
+    let (replaced, others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|it| it.is_fatal || it.successor.is_some());
+    let mut remedy = Remedy::new(
+        "Replace the settings that etcd does not take.",
+        replacements(deployment, &replaced),
+    );
+    let ended = replaced.iter().filter(|it| it.successor.is_none()).map(|it| it.setting.spelled());
+    remedy.procedure.extend(ended.map(|name| {
+        format!("Nothing replaces {name}. First make sure that no client or data needs it.")
+    }));
+    add(&replaced, &remedy);
+    add(&others, &Remedy::new("Correct or remove the settings without an effect.", []));
+    concerns
+}

@@ -1,0 +1,329 @@
+//! The steps of a rehearsal: whether each applies, what it runs on, and which guesses it hangs on.
+
+use std::time::Duration;
+
+use detsim::language::value::show_size;
+use detsim::world::Restore;
+use detsim_deployment::{Deployment, LauncherKind, Member, Topic, initial_cluster};
+use detsim_servers::{Server, tool};
+
+use super::Options;
+use super::backup::Backup;
+use super::conditions::Conditions;
+use super::runbook::Runbook;
+use super::settings;
+
+/// A larger backup is used only in the steps that depend on data.
+const SMALL_BACKUP_MAX: u64 = 8 << 20;
+/// A larger one is restored on one member, since each member needs its size in memory.
+const SHARED_BACKUP_MAX: u64 = 128 << 20;
+/// The quota in the step `quota`, which is far quicker to fill than a real one.
+pub const SMALL_QUOTA: u64 = 2 << 20;
+
+macro_rules! steps {
+    ($($step:ident $name:literal: $story:literal,)*) => {
+        /// One thing that is done to the cluster, or that happens to it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Step { $($step,)* }
+
+        impl Step {
+            pub const ALL: &[Step] = &[$(Step::$step,)*];
+            pub const NAMES: &[&str] = &[$($name,)*];
+
+            /// What is done in it.
+            pub fn story(self) -> String {
+                [$($story,)*][self as usize].to_owned()
+            }
+        }
+    };
+}
+
+steps! {
+    FirstStart "first-start": "The cluster is created, and serves clients.",
+    Ageing "ageing": "The cluster is restored from a backup and takes Raft snapshots. In a cluster \
+        of three or more, a member is replaced. The other steps begin from there.",
+    AdvertisedUrls "advertised-urls": "Clients on another host dial each URL that a member \
+        advertises.",
+    Crash "crash": "The first member is killed, and its supervisor must restart it.",
+    RollingRestart "rolling-restart": "The members are restarted one by one.",
+    FullRestart "full-restart": "All members are stopped together, and started two seconds \
+        after the last has exited. No probe may restart a member that waits 30 s for the others.",
+    PowerLoss "power-loss": "All hosts lose power at the same moment, for two seconds.",
+    LeaderLoss "leader-loss": "The leader's host loses power, and returns after three election \
+        timeouts.",
+    SlowDisk "slow-disk": "The leader's disk stalls three times for 300 ms. That must cause no \
+        election.",
+    Partition "partition": "A follower is cut off from its peers, and returns. That must cause no \
+        election, and no probe may restart it.",
+    DiskLoss "disk-loss": "The first member leads, loses its disk, and is started again as it is \
+        configured.",
+    Replacement "replacement": "The first member is removed, added again, and started with an \
+        empty disk as it is configured.",
+    SecondCluster "second-cluster": "A second cluster is created from the same files, on empty \
+        disks. Then the remaining members of the first one return.",
+    Quota "quota": "The database reaches its quota. Two seconds later an operator compacts it, \
+        defragments each member, and disarms the alarm. No probe may restart a member for the alarm.",
+    Defragmentation "defragmentation": "The members are defragmented one by one, under load.",
+    Expiry "expiry": "All certificates expire. Open connections go on, but a member restarts and \
+        stays out. Then the files are renewed, without a restart.",
+    Restore "restore": "A backup is saved. Two seconds later all disks are lost, and the \
+        cluster is restored from it.",
+    Backup "backup": "Your backup is restored. Each member must have all its keys, and take \
+        new writes.",
+    Runbook "runbook": "Your scripts back the cluster up. Then a key is deleted by mistake, \
+        and your restore script runs on every host. An operator starts etcd if the script has not. \
+        The key must be back.",
+    Upgrade "upgrade": "The members are restarted with the new release, one by one.",
+    Downgrade "downgrade": "After the upgrade, the members go back to the old release, one by \
+        one.",
+    Settings "settings": "Each flag, variable and key must have an effect.",
+}
+
+/// What is rehearsed.
+#[derive(Clone, Copy)]
+pub struct Subject<'a> {
+    pub deployment: &'a Deployment,
+    /// The release that runs, and the one to upgrade to. There is none if nothing is run.
+    pub servers: &'a [Server],
+    pub backup: Option<&'a Backup>,
+    pub runbook: &'a Runbook,
+    pub conditions: &'a Conditions,
+    /// Steps begin with the step `ageing`. They cannot if that fails.
+    pub has_past: bool,
+}
+
+impl<'a> Subject<'a> {
+    /// A subject that has no servers and no backup yet.
+    pub fn new(
+        deployment: &'a Deployment,
+        options: &'a Options,
+        conditions: &'a Conditions,
+    ) -> Subject<'a> {
+        let runbook = &options.runbook;
+        Subject { deployment, servers: &[], backup: None, runbook, conditions, has_past: true }
+    }
+}
+
+/// A setting that is a number, or its default.
+pub fn number(member: &Member, flag: &str, default: u64) -> u64 {
+    member
+        .get(flag)
+        .and_then(|value| value.parse().ok())
+        .filter(|value| *value > 0)
+        .unwrap_or(default)
+}
+
+/// Whether a member compares its hash with those of its peers before it serves.
+pub fn checks_at_start(member: &Member) -> bool {
+    member.is_on("experimental-initial-corrupt-check")
+        || member
+            .list("feature-gates")
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case("InitialCorruptCheck=true"))
+}
+
+impl Step {
+    pub fn name(self) -> &'static str {
+        Step::NAMES[self as usize]
+    }
+
+    /// Whether its verdict can depend on a guess about a topic.
+    pub fn hangs_on(self, topic: Topic) -> bool {
+        use Step::*;
+        match topic {
+            Topic::Everything => true,
+            Topic::FirstStart => self == FirstStart,
+            Topic::Starts => !matches!(
+                self,
+                AdvertisedUrls | SlowDisk | Partition | Quota | Defragmentation | Settings
+            ),
+            Topic::EmptyDisk => matches!(self, DiskLoss | Replacement | SecondCluster),
+            Topic::Bootstrap => self == FirstStart || self.hangs_on(Topic::EmptyDisk),
+            Topic::Certificates => matches!(self, FirstStart | AdvertisedUrls | Expiry),
+            Topic::Scripts => self == Runbook,
+            Topic::Clients => self == AdvertisedUrls,
+            Topic::Probes => matches!(self, FullRestart | Partition | Quota | Defragmentation),
+            Topic::Settings => matches!(self, PowerLoss | Upgrade | Settings),
+        }
+    }
+
+    pub fn forbids_elections(self) -> bool {
+        matches!(self, Step::SlowDisk | Step::Partition)
+    }
+
+    /// Whether `--max-outage` applies. In the other steps, the cluster is lost or an operator stops
+    /// it.
+    pub fn limits_outages(self) -> bool {
+        !matches!(self, Step::SecondCluster | Step::Restore | Step::Backup | Step::Runbook)
+    }
+
+    /// Why a member loses its data directory in it, if it does.
+    pub fn loss_of(self, member: &Member) -> Option<&'static str> {
+        let it = member.volatile.as_ref()?;
+        let is_lost = self == Step::FullRestart && it.at_restart
+            || self == Step::PowerLoss && it.at_power_loss;
+        is_lost.then_some(it.why)
+    }
+}
+
+impl Subject<'_> {
+    pub fn size(&self) -> usize {
+        self.deployment.members.len()
+    }
+
+    /// The longest election timeout.
+    pub fn election(&self) -> Duration {
+        let timeouts =
+            self.deployment.members.iter().map(|member| number(member, "election-timeout", 1_000));
+        Duration::from_millis(timeouts.max().expect("there is a member").min(50_000))
+    }
+
+    /// The minor versions before and after the upgrade, if both are releases of etcd.
+    pub fn minors(&self) -> Option<(u32, u32)> {
+        Some((self.servers.first()?.release?.minor, self.servers.get(1)?.release?.minor))
+    }
+
+    /// Whether the server is a release of etcd before 3.MINOR.PATCH.
+    pub fn is_older_than(&self, minor: u32, patch: u32) -> bool {
+        self.servers[0]
+            .release
+            .is_some_and(|release| (release.minor, release.patch) < (minor, patch))
+    }
+
+    /// Why a step does not apply, if it does not.
+    pub fn why_skipped(&self, step: Step) -> Option<&'static str> {
+        Some(match step {
+            Step::RollingRestart
+            | Step::LeaderLoss
+            | Step::SlowDisk
+            | Step::Partition
+            | Step::Replacement
+            | Step::SecondCluster
+                if self.size() == 1 =>
+            {
+                "The cluster has one member."
+            }
+            Step::Partition if self.size() == 2 => {
+                "Of two members, neither serves without the other."
+            }
+            Step::AdvertisedUrls if self.deployment.understood.iter().all(Member::is_local) => {
+                "The members serve only clients on their own hosts."
+            }
+            Step::Crash
+                if matches!(
+                    self.deployment.members[0].launcher.kind,
+                    LauncherKind::Unknown | LauncherKind::Rancher
+                ) =>
+            {
+                "Pass the unit or the manifest that starts etcd, which has its restart policy."
+            }
+            Step::Expiry if !self.deployment.has_certificates() => {
+                "No member has a certificate file in use."
+            }
+            Step::Backup if self.backup.is_none() => "Use --backup to restore a backup of yours.",
+            Step::Runbook if self.runbook.restore_script.is_none() => {
+                "Use --restore-script and --backup-script to run your own scripts."
+            }
+            Step::Upgrade | Step::Downgrade if self.servers.len() < 2 => {
+                "Use --upgrade-to to name a release."
+            }
+            Step::Downgrade if self.minors().is_some_and(|(old, new)| old != new && new < 6) => {
+                "`etcdctl downgrade` works only from etcd 3.6 on. The way back is to restore a backup."
+            }
+            _ => return None,
+        })
+    }
+
+    /// The deployment with which a step is run.
+    pub fn deployment_for(&self, step: Step) -> Deployment {
+        let mut deployment = match step {
+            // The way back begins where the upgrade has succeeded.
+            Step::Downgrade => settings::upgradable(self.deployment, self.servers),
+            _ => self.deployment.clone(),
+        };
+        if self.data_size(step) > SHARED_BACKUP_MAX {
+            deployment.members.truncate(1);
+            let listed = initial_cluster(&deployment.members);
+            deployment.members[0].set("initial-cluster", &listed);
+        }
+        deployment
+    }
+
+    /// The minor version of the cluster that saved the backup, if the server is older.
+    pub fn newer_backup(&self) -> Option<u32> {
+        let minor = self.backup?.held.cluster_version.as_ref()?.strip_prefix("3.")?.parse().ok()?;
+        self.is_older_than(minor, 0).then_some(minor)
+    }
+
+    /// The user's backup, if a step runs on it.
+    pub fn data(&self, step: Step) -> Option<&Backup> {
+        self.backup.filter(|backup| match step {
+            Step::Backup => true,
+            Step::FirstStart | Step::Quota | Step::Settings => false,
+            _ if !self.has_past || !self.can_log_in() || backup.held.downgrade.is_some() => false,
+            _ if self.newer_backup().is_some() => false,
+            Step::Defragmentation | Step::Upgrade | Step::Downgrade => true,
+            _ => backup.content.size_bytes <= SMALL_BACKUP_MAX,
+        })
+    }
+
+    fn data_size(&self, step: Step) -> u64 {
+        self.data(step).map_or(0, |backup| backup.content.size_bytes)
+    }
+
+    /// Whether a step's data is so large that its runs must not take their memory at the same time.
+    pub fn is_heavy(&self, step: Step) -> bool {
+        self.data_size(step) > SMALL_BACKUP_MAX
+    }
+
+    /// Whether the clients can use a cluster that is restored from the backup.
+    pub fn can_log_in(&self) -> bool {
+        let by_certificate =
+            |member: &Member| member.has_tls("client") && member.is_on("client-cert-auth");
+        self.backup.is_none_or(|it| !it.held.is_guarded)
+            || self.deployment.members.iter().all(by_certificate)
+    }
+
+    /// Whether the release's tool can raise the revision of a restored cluster.
+    pub fn can_bump(&self) -> bool {
+        let restore =
+            Restore { flags: vec![("bump-revision".into(), "1".into())], ..Restore::default() };
+        self.servers
+            .first()
+            .is_none_or(|it| tool::restore_arguments(it, "".as_ref(), &restore).is_ok())
+    }
+
+    /// How a step's cluster differs from the user's, as a sentence.
+    pub fn change(&self, step: Step) -> Option<String> {
+        Some(match step {
+            Step::FirstStart if self.deployment.is_bootstrapped_otherwise() => {
+                "To create the cluster, initial-cluster-state or initial-cluster is changed for a \
+                 member's first start, and then changed back."
+                    .to_owned()
+            }
+            Step::Quota => {
+                format!("The step quota has test data and a quota of {}.", show_size(SMALL_QUOTA))
+            }
+            Step::Ageing if !self.has_past => {
+                "The step ageing failed, so the others begin with a new cluster.".to_owned()
+            }
+            Step::Ageing if self.backup.is_some() && self.data(Step::Upgrade).is_none() => {
+                "Your backup needs a login or another release, so only its own step uses it."
+                    .to_owned()
+            }
+            Step::Ageing if self.is_heavy(Step::Backup) => {
+                "Your backup is large, so only the steps that depend on data use it.".to_owned()
+            }
+            _ if self.size() > 1 && self.data_size(step) > SHARED_BACKUP_MAX => {
+                "The backup is restored on one member, since each needs its size in memory."
+                    .to_owned()
+            }
+            Step::Downgrade
+                if !settings::lost_in_upgrade(self.deployment, self.servers).is_empty() =>
+            {
+                "The step downgrade replaces the settings that the new release lacks.".to_owned()
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! Repeats a run to check its determinism, in a fresh process if the context has a program for it.
+
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::{fs, io};
+
+use detsim_campaign::Context;
+use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::library::Form;
+use detsim_campaign::worlds::Choice;
+use detsim_process::Scratch;
+use detsim_results::run_summary::RunSummary;
+
+/// Does a run again, and returns it with its trace if that is kept.
+///
+/// # Errors
+///
+/// With a sentence, if the fresh process fails or reports no trace hash.
+pub fn repeat(
+    context: &Context,
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+) -> Result<(RunSummary, Vec<String>), String> {
+    let Some(program) = &context.executable else {
+        let (record, trace) = run_one(job, choice, keep);
+        return Ok((RunSummary::of(&record), trace));
+    };
+    in_fresh_process(program, job, choice, keep).map_err(|error| error.to_string())
+}
+
+fn in_fresh_process(
+    program: &Path,
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+) -> io::Result<(RunSummary, Vec<String>)> {
+    let scratch = Scratch::create()?;
+    let mut command = Command::new(program);
+    // In a group of its own, the process does not get Ctrl-C, which would look like its failure.
+    command.process_group(0).arg("run");
+    if matches!(job.scenario.form, Form::Drawn) {
+        let file = scratch.join("again.scenario");
+        fs::write(&file, job.scenario.text())?;
+        command.arg(file);
+    } else {
+        command.arg(&job.scenario.name);
+    }
+    command.args(["--seed", &job.seed.to_string(), "--json", "--jobs", "1", "--out"]);
+    command.arg(scratch.join("out"));
+    // The arguments have all of the criteria, and no file may add to them.
+    command.args(choice.of(&job.scenario.name).arguments()).arg("--acknowledged=/dev/null");
+    let trace = scratch.join("trace");
+    if keep == Keep::Trace {
+        command.arg("--trace").arg(&trace);
+    }
+    let output = command.output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let run = text.lines().last().and_then(RunSummary::of_json_line);
+    let Some(run) = run.filter(|run| run.trace_hash.is_some() || run.was_skipped()) else {
+        let why = String::from_utf8_lossy(&output.stderr);
+        let what = format!("a run in a fresh process reported no trace hash: {}", why.trim());
+        return Err(io::Error::other(what));
+    };
+    let trace = if keep == Keep::Trace { fs::read_to_string(trace)? } else { String::new() };
+    Ok((run, trace.lines().map(str::to_owned).collect()))
+}
+
+/// A trace hash as reports show it.
+pub fn hash(trace_hash: Option<u64>) -> String {
+    trace_hash.map_or_else(|| "none".to_owned(), |hash| format!("{hash:016x}"))
+}

@@ -1,0 +1,111 @@
+//! Finds when a failure became inevitable. It repeats the run with
+//! new random choices from different moments on, and counts how many repeats still fail.
+
+use std::time::Duration;
+
+use detsim::certainty;
+use detsim::language::Script;
+use detsim::language::ast::{Branch, Statement};
+use detsim::language::value::{Settings, Value};
+use detsim::seed::RandomSource;
+use detsim_campaign::job::{Job, run_within};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::progress::Goal;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, Usage, interrupt};
+use detsim_record::{Certainty, Finding, RunRecord, Time};
+
+/// The minimum extra time that a branch gets to fail, beyond the original failure's time.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// Finds when the primary finding became certain, as precisely as the budget allows.
+pub(super) fn find(
+    context: &Context,
+    choice: &Choice,
+    loaded: &Loaded,
+    record: &RunRecord,
+    budget: Duration,
+) -> Result<Certainty, Usage> {
+    let Some(first) = record.primary() else {
+        let name = &loaded.name;
+        let seed = record.seed;
+        let verdict = record.verdict.name();
+        return Err(Usage(format!(
+            "{name} with seed {seed} has no failure to analyze (verdict: {verdict})"
+        )));
+    };
+    let signature = first.signature();
+    let choice = &choice.of(&loaded.name).with_checkpoints();
+    interrupt::defer();
+    let mut pool = context.workers().begin(Goal::within(budget));
+    let deadline = pool.deadline();
+    let at = first.at.min(record.history.ended);
+    // A much later failure may have a different cause, so branches get little extra time.
+    let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
+    let fails = |script: Script| {
+        let job = Job { scenario: &loaded.with_script(script), seed: record.seed };
+        let record = run_within(&job, choice, deadline, Duration::MAX);
+        let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
+        record.findings.iter().any(predicate)
+    };
+    let ended = loaded.script.before_cluster(Statement::Option(until_option(until)));
+    let script = if fails(ended.clone()) { &ended } else { &loaded.script };
+    let fails = |branch: &Branch| fails(script.before_cluster(Statement::From(branch.clone())));
+    let mut judge = |branches: &[Branch]| {
+        let mut done = Vec::with_capacity(branches.len());
+        let work = |(at, branch): (usize, &Branch)| (at, fails(branch));
+        pool.run(branches.iter().enumerate(), work, |result, progress| {
+            progress.count(result.1);
+            done.push(result);
+        });
+        done.sort_unstable();
+        // A branch that was abandoned at the deadline must not count as passed.
+        (done.len() == branches.len() && pool.has_time())
+            .then(|| done.iter().map(|(_, fails)| *fails).collect())
+    };
+    let kinds = kinds(&loaded.script);
+    let certainty = certainty::find(&signature, at, &kinds, &mut judge);
+    if certainty.moments.is_empty() {
+        let what = "there was no time to run branches: allow more with `--certainty=5m`";
+        return Err(Usage(what.to_owned()));
+    }
+    Ok(certainty)
+}
+
+/// `until=12s`.
+fn until_option(until: Time) -> Settings {
+    Settings(vec![("until".to_owned(), Value::Duration(Duration::from_nanos(until.0)))])
+}
+
+/// The sources of randomness that a script uses. A plan's faults are explicit, not random.
+fn kinds(script: &Script) -> Vec<RandomSource> {
+    let has = |predicate: fn(&Statement) -> bool| script.statements().any(|(_, it)| predicate(it));
+    let is_drawn = |kind: &RandomSource| match kind {
+        RandomSource::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
+        RandomSource::Workload => has(|it| matches!(it, Statement::Workload(_))),
+        RandomSource::Network | RandomSource::Disk | RandomSource::Clocks => true,
+    };
+    RandomSource::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_lines_go_before_the_cluster_line() {
+        let text = "seed 7\noption recovery=1s\ncluster n1\nstart all\n";
+        let script = detsim::run::Registry::BUILT_IN.parse("test", text).expect("legal");
+        let branch = Branch { at: Duration::from_secs(3), number: 9, of: vec![RandomSource::Disk] };
+        let script = script.before_cluster(Statement::Option(until_option(Time(4_000_000_000))));
+        assert_eq!(
+            script.before_cluster(Statement::From(branch)).to_string(),
+            "seed 7\noption recovery=1s\noption until=4s\nfrom 3s draw 9 of=disk\ncluster n1\n\
+             start all\n"
+        );
+        assert_eq!(
+            kinds(&script),
+            [RandomSource::Network, RandomSource::Disk, RandomSource::Clocks]
+        );
+    }
+}

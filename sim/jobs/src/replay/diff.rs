@@ -1,0 +1,148 @@
+//! Compares two runs, from the first event that differs.
+
+use std::path::Path;
+
+use detsim::language::Script;
+use detsim::run::planned_seed;
+use detsim::trace::first_difference;
+use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::{Context, Named, Usage};
+use detsim_record::RunRecord;
+
+use super::{Source, is_record, read_record};
+
+/// A run, either executed or loaded from a record.
+struct Run {
+    name: String,
+    record: RunRecord,
+    /// Its trace; empty if it was loaded.
+    trace: Vec<String>,
+}
+
+/// The result of [`diff`].
+#[derive(Debug)]
+pub struct Difference {
+    /// What to call the two runs.
+    pub names: [String; 2],
+    /// Their records.
+    pub records: [RunRecord; 2],
+    /// The number of the first internal event that differs, and what that is in each run. It is
+    /// `None` if they are equal, or if a run was loaded and so has no trace.
+    pub first_event: Option<(u64, [String; 2])>,
+}
+
+/// Compares a run with an `other` one, or with itself. The second run lacks the statements that
+/// contain one of the texts in `without`.
+///
+/// # Errors
+///
+/// If a run cannot be found or read, its world is not deterministic, or no line has a text.
+pub fn diff(
+    context: &Context,
+    source: &Source,
+    other: Option<&str>,
+    without: &[String],
+) -> Result<Difference, Usage> {
+    if other.is_none() && without.is_empty() {
+        let what = "name another run, or part of a line to leave out: `--without \"kill n2\"`";
+        return Err(Usage(what.to_owned()));
+    }
+    let one = find(context, source, &[])?;
+    let name = other.unwrap_or(&source.name).to_owned();
+    let other = find(context, &Source { name, ..source.clone() }, without)?;
+    let have_traces = !one.trace.is_empty() && !other.trace.is_empty();
+    let difference = first_difference(&one.trace, &other.trace).filter(|_| have_traces);
+    let first_event = difference.map(|(number, left, right)| {
+        let events = [(left, &one), (right, &other)].map(|(line, run)| {
+            let event = line.and_then(|line| trace_event(line, &run.record));
+            event.unwrap_or_else(|| "nothing: the run had ended".to_owned())
+        });
+        (number as u64, events)
+    });
+    Ok(Difference {
+        names: [one.name, other.name],
+        records: [one.record, other.record],
+        first_event,
+    })
+}
+
+/// The time, member and kind of a line of a trace, whose content is for those who debug a member.
+fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
+    let mut parts = line.trim_start().splitn(3, ' ');
+    let time = parts.next()?;
+    let source = parts.next()?;
+    let rest = parts.next()?;
+    let time = time.get(..time.len().saturating_sub(3))?;
+    let Some(member) = source.parse().ok().and_then(|index: usize| run.history.members.get(index))
+    else {
+        return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
+    };
+    let Some((direction @ ("<" | ">"), event)) = rest.split_once(' ') else {
+        // What the kernel saw of it, or a real server.
+        return Some(format!("{time} s  {}: {}", member.0, rest.split(" {").next()?));
+    };
+    let mut kind = String::new();
+    for letter in event.chars().take_while(char::is_ascii_alphabetic) {
+        kind.extend(letter.is_ascii_uppercase().then_some(' '));
+        kind.push(letter.to_ascii_lowercase());
+    }
+    let direction = if direction == "<" { "input" } else { "output" };
+    Some(format!("{time} s  {direction} of {}:{kind}", member.0))
+}
+
+/// Loads a run's record, or executes the run.
+fn find(context: &Context, source: &Source, without: &[String]) -> Result<Run, Usage> {
+    let named = &source.name;
+    let path = Path::new(named);
+    if is_record(path) && without.is_empty() {
+        let record = read_record(path)?;
+        return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
+    }
+    let (found, _) = super::find(context, source)?;
+    // A seed in the file takes precedence over `--seed`.
+    let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
+    let Named { loaded, choice, .. } = found;
+    choice.require_deterministic("--diff")?;
+    let mut script = loaded.script.clone();
+    let mut name = format!("{} with seed {seed}", loaded.name);
+    for text in without {
+        let (rest, gone) = leave_out(&script, text);
+        if gone.is_empty() || text.trim().is_empty() {
+            return Err(Usage(format!("no line of {named} contains `{text}`")));
+        }
+        gone.iter().for_each(|line| context.monitor.announce(&format!("without `{line}`")));
+        script = rest;
+        name = format!("without `{text}`");
+    }
+    let loaded = loaded.with_script(script);
+    let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &choice, Keep::Trace);
+    Ok(Run { name, record, trace })
+}
+
+/// Removes the statements that contain `text`; returns the new script and the removed lines.
+fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
+    let mut rest = script.clone();
+    let mut gone = Vec::new();
+    rest.lines.retain(|line| {
+        let statement = line.statement.as_ref().map(ToString::to_string);
+        let statement = statement.filter(|statement| statement.contains(text));
+        gone.extend(statement.clone());
+        statement.is_none()
+    });
+    (rest, gone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_removed_by_substring() {
+        let text = "cluster n1 n2\nstart all\nat 1s kill n1 # kill n2\nat 2s kill n2\nrun 3s\n";
+        let script = detsim::run::Registry::BUILT_IN.parse("test", text).expect("legal");
+        let (rest, gone) = leave_out(&script, "kill n2");
+        assert_eq!(rest.to_string(), text.replace("at 2s kill n2\n", ""));
+        assert_eq!(gone, ["at 2s kill n2"]);
+        assert!(leave_out(&script, "kill n3").1.is_empty());
+    }
+}

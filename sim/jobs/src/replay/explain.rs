@@ -1,0 +1,72 @@
+//! Writes the HTML report of one run, from its record or by replaying it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use detsim_campaign::folder::Folder;
+use detsim_campaign::{Context, Usage, evidence, inside};
+use detsim_record::RunRecord;
+
+use super::{Source, certainty, find, is_record, read_record};
+
+/// The result of [`explain`].
+#[derive(Debug)]
+pub struct Explained {
+    /// The run, with the moment at which its failure became certain if that was asked for.
+    pub record: RunRecord,
+    /// Its HTML report.
+    pub file: PathBuf,
+}
+
+/// Writes the report to a `file`, or into a new directory. With a `certainty` budget, it first
+/// finds when the run's failure became inevitable.
+///
+/// # Errors
+///
+/// If the run cannot be found or read, or the report cannot be written. With `certainty`, also if
+/// the run has no failure, or the budget is too short.
+pub fn explain(
+    context: &Context,
+    source: &Source,
+    certainty: Option<Duration>,
+    file: Option<&Path>,
+) -> Result<Explained, Usage> {
+    let path = Path::new(&source.name);
+    let (record, command) = if is_record(path) && certainty.is_none() {
+        let mut record = read_record(path)?;
+        evidence::find_beside(path, &mut record);
+        let command = detsim_results::command::replay(&record);
+        (record, command)
+    } else {
+        run(context, source, certainty)?
+    };
+    let written = match file {
+        Some(file) => evidence::write_page(file, &record, &command).map(|()| file.to_owned()),
+        None => {
+            let folder = Folder::open(context.out.as_deref(), "explain")?;
+            folder.put_run(&format!("{}.html", folder.name(&record)), &record, &command)
+        }
+    };
+    let file = written.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
+    Ok(Explained { record, file })
+}
+
+/// Does the run. Returns its record and its replay command.
+fn run(
+    context: &Context,
+    source: &Source,
+    certainty: Option<Duration>,
+) -> Result<(RunRecord, String), Usage> {
+    let (named, _) = find(context, source)?;
+    let job = named.job()?;
+    let choice = &named.choice;
+    if certainty.is_some() {
+        choice.require_deterministic("--certainty")?;
+    }
+    let mut record = inside::run_explained(&job, choice);
+    if let Some(budget) = certainty {
+        record.certainty = Some(certainty::find(context, choice, job.scenario, &record, budget)?);
+    }
+    let command = context.replay_command(job.scenario, &record, choice);
+    Ok((record, command))
+}

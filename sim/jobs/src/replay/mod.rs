@@ -1,0 +1,261 @@
+//! Repeats one run and compares it with its record. It can also write the run's HTML report, or
+//! compare the run with another.
+
+mod certainty;
+mod diff;
+mod explain;
+mod original;
+
+use std::path::{Path, PathBuf};
+
+use detsim::Json;
+use detsim::run::planned_seed;
+use detsim_campaign::bundle::{self, Bundle};
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::paths::{is_bundle, shown};
+use detsim_campaign::progress::Goal;
+use detsim_campaign::worlds::{Choice, LOOP};
+use detsim_campaign::{Context, Named, Usage, binary, evidence, header, inside, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::summary;
+use detsim_results::run_summary::RunSummary;
+
+pub use self::diff::{Difference, diff};
+pub use self::explain::{Explained, explain};
+use self::original::Original;
+use crate::nightly;
+
+/// Names one run.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
+    pub name: String,
+    /// The seed, if the file does not name it.
+    pub seed: Option<u64>,
+    /// Whether the programs of a bundle may run without the monitor's confirmation.
+    pub is_trusted: bool,
+}
+
+/// What to do beside the replay.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// An archive of nights, with whose run of the same scenario and seed the replay is compared.
+    pub archive: Option<PathBuf>,
+    /// Whether the result has a line for each event.
+    pub keeps_trace: bool,
+    /// Where to save the run as a bundle.
+    pub bundle: Option<PathBuf>,
+    /// Whether that bundle also has the run's servers, applications, libraries and files.
+    pub with_files: bool,
+}
+
+/// The result of [`replay()`].
+#[derive(Debug)]
+pub struct Replayed {
+    /// What has happened, and the verdict.
+    pub record: RunRecord,
+    /// A line for each event, if that was asked for.
+    pub trace: Vec<String>,
+    /// The command that replays it again.
+    pub command: String,
+    /// A sentence on how it compares with the recorded run, if there is anything to say.
+    pub comparison: Option<String>,
+    /// Its scenario and world, with which `detsim_campaign::inside` can look inside it.
+    pub named: Named,
+}
+
+/// Repeats a run.
+///
+/// # Errors
+///
+/// If the run cannot be found or read, its bundle cannot be written, or a signal arrives.
+pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<Replayed, Usage> {
+    let (mut named, recorded) = find(context, source)?;
+    let original = match &options.archive {
+        Some(archive) => Some(look_up(context, archive, &mut named)?),
+        None => recorded.map(Original::of_record),
+    };
+    warn_of_other_version(context, &mut named, original.as_ref());
+    let job = named.job()?;
+    let choice = &named.choice;
+    if options.bundle.is_some() {
+        choice.require_deterministic("--bundle")?;
+    }
+    let keep = if options.keeps_trace { Keep::Trace } else { Keep::Nothing };
+    let gate = Gate::of(&context.criteria, Some(job.scenario))?;
+    let (mut record, trace) = run_with_progress(context, &job, choice, keep)?;
+    inside::explain_hang(&job, choice, &mut record);
+    let is_as_recorded =
+        original.as_ref().is_some_and(|then| then.run.trace_hash == record.trace_hash);
+    let command = match is_as_recorded && is_bundle(Path::new(&source.name)) {
+        true => context.command(&["replay", &source.name], &choice.criteria.arguments()),
+        false => context.replay_command(job.scenario, &record, choice),
+    };
+    if let Err(Usage(what)) = keep_replay(context, &record, &command) {
+        context.monitor.note(&what);
+    }
+    if let Some(file) = &options.bundle {
+        bundle::save(file, &record, choice, context.registry, options.with_files)?;
+        context.monitor.note(&format!("the bundle is {}", shown(file)));
+    }
+    gate.judge_one(&mut record, choice);
+    let comparison = compare(context, &named, original.as_ref(), &mut record);
+    Ok(Replayed { record, trace, command, comparison, named })
+}
+
+/// Does the run, unless a signal arrives. Its world can then still remove its files.
+fn run_with_progress(
+    context: &Context,
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+) -> Result<(RunRecord, Vec<String>), Usage> {
+    let mut pool = context.workers().begin(Goal { runs: Some(1), ..Goal::default() });
+    let mut done = None;
+    interrupt::defer();
+    pool.run([job].into_iter(), |job| run_one(job, choice, keep), |run, _| done = Some(run));
+    interrupt::stop_deferring();
+    done.ok_or_else(|| Usage("interrupted: the run was abandoned".to_owned()))
+}
+
+/// Keeps a replay with real servers that found something, for their logs, and because in real time
+/// the next one would be another run. Tells the monitor where it is.
+fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(), Usage> {
+    let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
+    if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
+        return Ok(());
+    }
+    let folder = Folder::open(None, "replay")?;
+    context.monitor.note(&evidence::keep_run(&folder, record, &mut run_summary)?);
+    let location = shown(folder.path());
+    summary::evidence(&run_summary, &location).iter().for_each(|line| context.monitor.note(line));
+    Ok(())
+}
+
+/// The run that the source names, and its earlier record if there is one.
+fn find(context: &Context, source: &Source) -> Result<(Named, Option<RunRecord>), Usage> {
+    let path = Path::new(&source.name);
+    if is_bundle(path) {
+        let bundle = Bundle::read(path, context.registry)?;
+        confirm(context, source, &bundle.programs())?;
+        let folder = Folder::open(None, "replay")?;
+        let plan = shown(&folder.path().join(Bundle::PLAN));
+        context.monitor.note(&format!("the bundle's plan is {plan}"));
+        let named = bundle.unpack(&folder, context)?;
+        context.warn(&named.choice);
+        return Ok((Named { seed: source.seed.or(named.seed), ..named }, Some(bundle.record)));
+    }
+    let named = Named::find(&source.name, source.seed, context)?;
+    if is_record(path) {
+        return Ok((named, Some(read_record(path)?)));
+    }
+    // A report keeps a record beside its plan and its page. An edited plan is another run.
+    let beside = read_record(&path.with_extension("json")).ok();
+    let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
+    let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
+    Ok((named, beside))
+}
+
+fn is_record(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "json") && path.is_file()
+}
+
+fn read_record(path: &Path) -> Result<RunRecord, Usage> {
+    let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
+    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+    RunRecord::from_json(&text)
+        .map_err(|error| fail(format!("cannot be read as a run record: {error}")))
+}
+
+/// Lists the programs of a bundle, and asks whether they may run, unless it is trusted.
+fn confirm(context: &Context, source: &Source, programs: &[String]) -> Result<(), Usage> {
+    if programs.is_empty() {
+        return Ok(());
+    }
+    let monitor = context.monitor;
+    monitor.note(&format!("{} runs these programs, with your permissions:", source.name));
+    for program in programs {
+        monitor.note(&format!("  {}", program.replace(char::is_control, "?")));
+    }
+    if !source.is_trusted && !monitor.confirm("Run them?") {
+        return Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned()));
+    }
+    Ok(())
+}
+
+/// Finds the archive's run of what the user names, and has the replay hash what that has hashed.
+fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Original, Usage> {
+    named.choice.require_deterministic("--archive")?;
+    let (night, result) =
+        nightly::find_run(archive, &named.loaded.name, named.job()?.seed, context.monitor)?;
+    let run = result.summary;
+    let refuse =
+        |what| Err(Usage(format!("--archive: in night {}, this seed {what}", night.number)));
+    if run.world != named.choice.kind().name {
+        return refuse(format!("ran in the {} world, as `{}`", run.world, run.command));
+    }
+    if run.trace_hash.is_none() {
+        return refuse(format!("left no trace hash: {}", run.explanation));
+    }
+    if result.repeated {
+        named.choice = named.choice.hashing_memory();
+    }
+    Ok(Original::of_night(night, run))
+}
+
+/// Says so before the run if it was recorded with another simulation version.
+fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<&Original>) {
+    let (recorder, seed) = match original {
+        Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
+        None => (named.loaded.recorded_by.clone(), planned_seed(&named.loaded.script)),
+    };
+    let recorder = recorder.filter(|_| seed == named.seed && named.choice.is_deterministic());
+    if let Some(change) = recorder.and_then(|recorder| binary::build().change_since(&recorder)) {
+        context.monitor.note(&format!("this run may differ from the recorded one: {change}"));
+        named.choice.difference.get_or_insert(change);
+    }
+}
+
+/// Compares a replay with its original, and returns what to say of that. A replay that passes as
+/// another run becomes undecided, because it has not shown that the failure is gone.
+fn compare(
+    context: &Context,
+    Named { loaded, choice, .. }: &Named,
+    original: Option<&Original>,
+    replay: &mut RunRecord,
+) -> Option<String> {
+    let has_passed = replay.verdict <= Verdict::Accepted;
+    let cause = choice.difference.as_ref().map(|cause| format!(": {cause}"));
+    let difference = match original {
+        Some(original) => match original.difference(replay) {
+            Some(difference) => difference,
+            None => return original.confirmation(replay),
+        },
+        None if cause.is_some() => "this run may differ from the recorded one".to_owned(),
+        None => {
+            if detsim::run::is_plan(&loaded.script) && has_passed {
+                context.monitor.note(
+                    "without this plan's record, detsim cannot tell whether this is the same run",
+                );
+            }
+            return None;
+        }
+    };
+    let difference = difference + &cause.unwrap_or_default();
+    // Whoever names another release, world or seed asks for another run.
+    let Context { world, server, .. } = context;
+    // A plan of the loop world names no world.
+    let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;
+    let is_elsewhere = choice.replacement.is_some()
+        || original.map_or(has_left_loop, |then| then.run.world != replay.world);
+    let is_meant = is_elsewhere && (world.is_some() || !server.is_empty())
+        || original.is_some_and(|then| then.run.seed != replay.seed);
+    if is_meant || !has_passed {
+        return Some(difference);
+    }
+    replay.verdict = Verdict::Undecided;
+    replay.reason = format!("nothing failed, but {difference}");
+    None
+}

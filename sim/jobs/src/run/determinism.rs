@@ -1,0 +1,108 @@
+//! Does every run twice and compares the trace hashes. If they differ, both runs are repeated with
+//! full traces, to show the first event that differs.
+
+use detsim::trace::first_difference;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{Job, Keep};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Context, Usage};
+use detsim_process::Scratch;
+use detsim_record::Verdict;
+use detsim_results::run_summary::RunSummary;
+
+use super::{Options, Selection};
+use crate::cases::own_case;
+use crate::repeat::{hash, repeat};
+
+/// How two runs of one scenario and seed compare.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Compared {
+    /// They have this trace hash, or `none` if they were skipped.
+    Equal(String),
+    /// They have these trace hashes. The run's explanation shows the first event that differs.
+    Differ([String; 2]),
+    /// One of them could not be done. The run's explanation says why.
+    Broken,
+}
+
+/// The result of [`check_determinism`].
+#[derive(Debug)]
+pub struct Repeated {
+    /// A summary of each run. One that did not repeat itself is a harness error.
+    pub runs: Vec<RunSummary>,
+    /// How many of them had identical events.
+    pub equal: usize,
+    /// That of the worst run.
+    pub exit_code: u8,
+}
+
+/// Does each selected run twice, and gives the comparison to `on_run`. It writes no report.
+///
+/// # Errors
+///
+/// As [`run`](super::run), and if the world is not deterministic.
+pub fn check_determinism(
+    context: &Context,
+    options: &Options,
+    mut on_run: impl FnMut(&RunSummary, &Compared),
+) -> Result<Repeated, Usage> {
+    let (Selection { series, budget, choice, .. }, gate) = Selection::new(context, options)?;
+    choice.require_deterministic("--check-determinism")?;
+    let hashing = choice.hashing_memory();
+    // The working directory need not be writable.
+    let scratch =
+        Scratch::create().map_err(|error| Usage(format!("no temporary folder: {error}")))?;
+    let campaign =
+        Campaign::new(context.workers(), Folder::open(Some(scratch.as_ref()), "run")?, gate);
+    let mut runs = Vec::new();
+    let mut equal = 0;
+    let work =
+        |scenario: &Loaded, seed| (seed, compare(context, &Job { scenario, seed }, &hashing));
+    campaign.run(&series, budget, work, |scenario, (seed, compared)| {
+        let (run, compared) = match compared {
+            Ok(run) => {
+                equal += usize::from(!run.was_skipped());
+                let compared = Compared::Equal(hash(run.trace_hash));
+                (run, compared)
+            }
+            Err((compared, why)) => {
+                let name = &scenario.name;
+                let words = ["run", name, "--seed", &seed.to_string(), "--check-determinism"];
+                let command = context.command(&words, &choice.arguments_for(scenario));
+                (RunSummary { seed, command, ..own_case(name, Verdict::Harness, why) }, compared)
+            }
+        };
+        on_run(&run, &compared);
+        runs.push_mut(run).verdict
+    });
+    let worst = campaign.gate.judge(&mut runs, &choice);
+    Ok(Repeated { runs, equal, exit_code: campaign.finish(worst.exit_code()).exit_code })
+}
+
+/// The run if it repeats itself, and otherwise what has gone wrong.
+fn compare(
+    context: &Context,
+    job: &Job<'_>,
+    choice: &Choice,
+) -> Result<RunSummary, (Compared, String)> {
+    let once = |keep| repeat(context, job, choice, keep).map_err(|why| (Compared::Broken, why));
+    let (one, _) = once(Keep::Nothing)?;
+    let (other, _) = once(Keep::Nothing)?;
+    if one.trace_hash == other.trace_hash {
+        return Ok(one);
+    }
+    let difference = match (once(Keep::Trace), once(Keep::Trace)) {
+        (Ok((_, one)), Ok((_, other))) => describe_difference(&one, &other),
+        (Err((_, why)), _) | (_, Err((_, why))) => format!("cannot get the events: {why}"),
+    };
+    Err((Compared::Differ([one.trace_hash, other.trace_hash].map(hash)), difference))
+}
+
+fn describe_difference(one: &[String], other: &[String]) -> String {
+    let Some((number, one, other)) = first_difference(one, other) else {
+        return "on a second attempt the two runs did not differ in any traced event".to_owned();
+    };
+    let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
+    format!("the first event that differs is number {number}\n  {one}\n  {other}")
+}

@@ -1,0 +1,176 @@
+//! Runs scenarios, each with several seeds.
+
+mod demonstrations;
+mod determinism;
+mod results;
+
+use std::time::Duration;
+
+use detsim_campaign::demands::{Demands, Gate};
+use detsim_campaign::job::{self, Job, Keep};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
+use detsim_campaign::progress::rough_duration;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Context, Series, Usage, inside};
+use detsim_record::RunRecord;
+use detsim_record::words::counted;
+
+pub use self::demonstrations::Demonstration;
+pub use self::determinism::{Compared, Repeated, check_determinism};
+use self::results::Collector;
+pub use self::results::Runs;
+
+/// The default seeds and time budget, sized for interactive use.
+const FEW: (Seeds, Duration) = (Seeds::up_to(5), Duration::from_secs(60));
+
+/// What to run.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Names, groups or files of scenarios. If it is empty, all run but those with planted defects.
+    pub scenarios: Vec<String>,
+    /// The seeds. Without seeds or a budget, the first five run for up to a minute.
+    pub seeds: Option<Seeds>,
+    /// No run starts after this time, but every scenario runs at least once.
+    pub budget: Option<Duration>,
+    /// For how long each kind of failure is shrunk.
+    pub shrink: Duration,
+    /// These are a few runs for a newcomer to look at. Each gets a report, even if it passes.
+    pub is_tour: bool,
+}
+
+impl Options {
+    /// The seeds and the time budget, with defaults applied.
+    fn extent(&self) -> (Seeds, Option<Duration>) {
+        let (few, minute) = FEW;
+        match (self.seeds, self.budget) {
+            (None, None) => (few, Some(minute)),
+            (None, budget) => (Seeds::ALL, budget),
+            (Some(endless @ Seeds { last: None, .. }), None) => (endless, Some(minute)),
+            (Some(seeds), budget) => (seeds, budget),
+        }
+    }
+}
+
+/// The runs that the options select.
+struct Selection {
+    series: Vec<Series<Loaded>>,
+    seeds: Seeds,
+    budget: Option<Duration>,
+    choice: Choice,
+    /// How many scenarios were left out because they plant defects.
+    planted: usize,
+}
+
+impl Selection {
+    fn new(context: &Context, options: &Options) -> Result<(Selection, Gate), Usage> {
+        let named = &options.scenarios;
+        let mut scenarios = context.library().select(named)?;
+        // These are meant to fail; `detsim planted` runs them.
+        let is_planted = |scenario: &mut Loaded| scenario.name.starts_with("planted/");
+        let planted = scenarios.extract_if(.., |it| named.is_empty() && is_planted(it)).count();
+        if scenarios.is_empty() {
+            return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".into()));
+        }
+        let demands = Demands::on(&context.criteria, &scenarios, named)?;
+        let choice = context.choose_each(&scenarios, false)?;
+        let (seeds, budget) = match (&context.cluster, options.seeds, options.budget) {
+            (Some(_), None, None) => (Seeds::one(1), None),
+            _ => options.extent(),
+        };
+        let series = scenarios.into_iter().map(|scenario| {
+            // A plan reproduces its run only with its own seed. Override that only if the user
+            // named both the plan and the seeds.
+            let is_explicit = options.seeds.is_some() && named.contains(&scenario.name);
+            let planned = detsim::run::planned_seed(&scenario.script).filter(|_| !is_explicit);
+            Series { case: scenario, seeds: planned.map_or(seeds, Seeds::one) }
+        });
+        let selection = Selection { series: series.collect(), seeds, budget, choice, planted };
+        Ok((selection, Gate::new(demands, &context.criteria)))
+    }
+
+    fn only_job(&self) -> Option<Job<'_>> {
+        let [Series { case, seeds }] = &self.series[..] else { return None };
+        (seeds.count() == Some(1)).then_some(Job { scenario: case, seed: seeds.first })
+    }
+}
+
+/// Runs the scenarios, shrinks their failures, and writes the reports.
+///
+/// # Errors
+///
+/// If a scenario cannot be read, its world is not available, or the directory is not empty.
+pub fn run(context: &Context, options: &Options) -> Result<Runs, Usage> {
+    let (selection, gate) = Selection::new(context, options)?;
+    let Selection { series, seeds, budget, choice, planted } = &selection;
+    let campaign = Campaign::open(context, "run", gate)?;
+    if selection.only_job().is_none() && !options.is_tour {
+        context.monitor.note(&announcement(&campaign, series.len(), *seeds, *budget));
+    }
+    let mut collector = Collector::new(context, options, &campaign, choice);
+    let work = |scenario: &Loaded, seed| inside::run_explained(&Job { scenario, seed }, choice);
+    campaign.run(series, *budget, work, |scenario, record| collector.add(scenario, &record));
+    Ok(Runs { planted: *planted, had_budget: budget.is_some(), ..collector.conclude() })
+}
+
+/// Does the only run that the options select, and returns it with a line for each of its events.
+///
+/// # Errors
+///
+/// As [`run`], and if they select several runs.
+pub fn trace(context: &Context, options: &Options) -> Result<(RunRecord, Vec<String>), Usage> {
+    let (selection, gate) = Selection::new(context, options)?;
+    let Some(job) = selection.only_job() else {
+        return Err(Usage("--trace needs one scenario and one seed".to_owned()));
+    };
+    let choice = &selection.choice;
+    let (mut record, trace) = job::run_one(&job, choice, Keep::Trace);
+    context.monitor.run_ended(&record, &context.replay_command(job.scenario, &record, choice));
+    gate.judge_one(&mut record, choice);
+    Ok((record, trace))
+}
+
+/// The line that is shown before the runs start.
+fn announcement(
+    campaign: &Campaign,
+    count: usize,
+    seeds: Seeds,
+    budget: Option<Duration>,
+) -> String {
+    let scenarios = counted(count, "scenarios");
+    let budget = budget.map_or_else(String::new, |budget| {
+        format!(" for up to {}, at least one seed each", rough_duration(budget))
+    });
+    let jobs = campaign.workers.threads;
+    let folder = shown(campaign.folder.path());
+    format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {folder}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extent(seeds: &str, seconds: Option<u64>) -> (Seeds, Option<u64>) {
+        let budget = seconds.map(Duration::from_secs);
+        let (seeds, budget) =
+            Options { seeds: seeds.parse().ok(), budget, ..Options::default() }.extent();
+        (seeds, budget.map(|budget| budget.as_secs()))
+    }
+
+    #[test]
+    fn an_explicit_seed_range_has_no_default_budget() {
+        let to = |first, last| Seeds { first, last };
+        assert_eq!(extent("1..50", None), (to(1, Some(50)), None));
+        assert_eq!(extent("7..7", None), (Seeds::one(7), None));
+        assert_eq!(extent("1..50", Some(300)), (to(1, Some(50)), Some(300)));
+    }
+
+    #[test]
+    fn without_a_bounded_seed_range_the_budget_defaults_to_a_minute() {
+        let to = |last| Seeds { first: 1, last };
+        assert_eq!(extent("", None), (to(Some(5)), Some(60)));
+        assert_eq!(extent("", Some(600)), (to(None), Some(600)));
+        assert_eq!(extent("1..", None), (to(None), Some(60)));
+    }
+}

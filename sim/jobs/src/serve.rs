@@ -1,0 +1,81 @@
+//! Runs a scenario's cluster in real time, so that a user's program can connect.
+
+use std::time::Duration;
+
+use detsim::language::ast::{Line, Statement};
+use detsim_campaign::demands::Gate;
+use detsim_campaign::evidence::keep_run;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{draw, run_in};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Audience;
+use detsim_campaign::{Context, Usage, interrupt};
+use detsim_record::{RunRecord, Time, Verdict};
+use detsim_results::run_summary::RunSummary;
+
+/// How long the cluster stays after the scenario's last line, unless it is interrupted.
+const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The result of [`serve`].
+#[derive(Debug)]
+pub struct Served {
+    /// What has happened.
+    pub record: RunRecord,
+    /// Its summary, with the verdict that the context's criteria give it.
+    pub summary: RunSummary,
+    /// The path of its HTML report; `None` if the scenario was skipped.
+    pub report: Option<String>,
+}
+
+/// Plays a scenario on real processes until a signal arrives, and checks what has happened until
+/// then. `announce` gets the cluster's endpoints, and each fault as it begins.
+///
+/// # Errors
+///
+/// If the scenario cannot be read, there is no server, or the report cannot be written.
+pub fn serve(
+    context: &Context,
+    scenario: &str,
+    seed: u64,
+    announce: fn(Time, &str),
+) -> Result<Served, Usage> {
+    let context = &Context { world: Some("process".to_owned()), ..context.clone() };
+    let scenario = context.library().one(scenario)?;
+    let choice = context.choose(&scenario)?;
+    let scenario = endless(draw(&choice, &scenario, seed)?.into_owned());
+    let gate = Gate::of(&context.criteria, Some(&scenario))?;
+    let folder = Folder::open(context.out.as_deref(), "serve")?;
+    interrupt::defer();
+    let name = &scenario.name;
+    let hint = "Ctrl-C stops it and checks the history";
+    context.monitor.note(&format!("serving {name} with seed {seed}; {hint}"));
+    let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
+    let record = run_in(&watched, &scenario, seed);
+    // This command has only one world, and no option for it.
+    let arguments = choice.arguments();
+    let implied = ["--world", choice.kind().name].map(str::to_owned);
+    let arguments = arguments.strip_prefix(&implied).unwrap_or(&arguments);
+    let command = context.command_on_run("serve", &scenario, seed, arguments);
+    let mut summary = RunSummary { command, ..RunSummary::of(&record) };
+    let has_run = record.verdict != Verdict::Skipped;
+    let report = has_run.then(|| keep_run(&folder, &record, &mut summary)).transpose()?;
+    context.monitor.run_ended(&gate.as_demanded(&record, &choice), &summary.command);
+    gate.judge(std::slice::from_mut(&mut summary), &choice);
+    Ok(Served { record, summary, report })
+}
+
+/// The scenario with a wait at its end, and with all checkers unless it names some.
+fn endless(mut scenario: Loaded) -> Loaded {
+    let script = &mut scenario.script;
+    let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
+    let check = (!has_check).then(|| Statement::Check { checkers: vec!["all".to_owned()] });
+    let line = |statement| Line { statement: Some(statement), ..Line::default() };
+    script.lines.extend(check.map(line));
+    // Before the last checks, which would end the applications.
+    let acts = |line: &Line| {
+        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
+    };
+    let end = script.lines.iter().rposition(acts).map_or(0, |last| last + 1);
+    script.lines.insert(end, line(Statement::Wait(FOREVER)));
+    scenario
+}

@@ -1,0 +1,79 @@
+//! Reads the lists that describe a load or a disk, such as `1000/s,reads=10%,size=4KB`. Their
+//! settings have the names and values that they have in scenarios.
+
+use std::ops::RangeInclusive;
+
+use detsim::language::value::{Settings, Value, ValueType};
+use detsim_campaign::Usage;
+
+/// A setting's name and type, with the values that are allowed if it is a number.
+pub type Legal = (&'static str, ValueType, RangeInclusive<u64>);
+
+/// The range of a setting that needs no limits.
+pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
+
+/// Returns the last word that is no setting, and the settings from the last to the first. So a
+/// later word overrides an earlier one.
+///
+/// # Errors
+///
+/// If a setting is not among the `legal` ones, or has a wrong value. The error names the `option`.
+pub fn read<'a>(
+    option: &str,
+    words: &'a [String],
+    legal: &[Legal],
+) -> Result<(Option<&'a str>, Settings), Usage> {
+    let mut plain = None;
+    let mut settings = Settings::default();
+    for word in words.iter().rev() {
+        let (name, text) = word.split_once('=').unwrap_or((word, ""));
+        let wrong = |expected| Usage(format!("{option}: expected {expected}, found `{word}`"));
+        let Some((_, kind, range)) = legal.iter().find(|(known, ..)| *known == name) else {
+            if word.contains('=') {
+                let names = Vec::from_iter(legal.iter().map(|(name, ..)| *name));
+                return Err(wrong(format!("one of the settings {}", names.join(", "))));
+            }
+            plain = plain.or(Some(word.as_str()));
+            continue;
+        };
+        let is_switch = *kind == ValueType::Switch && name == word;
+        let value = if is_switch { Some(Value::Switch) } else { kind.read(text) };
+        let value = value.ok_or_else(|| wrong(format!("`{name}` with {}", kind.describe())))?;
+        let setting = Settings(vec![(name.to_owned(), value)]);
+        match setting.number(name) {
+            Some(number) if number < *range.start() => {
+                return Err(wrong(format!("at least {}", range.start())));
+            }
+            Some(number) if number > *range.end() => {
+                return Err(wrong(format!("at most {}", range.end())));
+            }
+            _ => settings.0.extend(setting.0),
+        }
+    }
+    Ok((plain, settings))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(list: &str) -> Result<String, String> {
+        let legal = [("keys", ValueType::Count, 1..=9), ("sorted", ValueType::Switch, ANY)];
+        let words = Vec::from_iter(list.split(',').map(str::to_owned));
+        let (plain, settings) = read("--load", &words, &legal).map_err(|Usage(why)| why)?;
+        Ok(format!("{plain:?} {:?} {}", settings.number("keys"), settings.has("sorted")))
+    }
+
+    #[test]
+    fn a_later_word_overrides_an_earlier_one() {
+        assert_eq!(check("a,keys=1,sorted,b,keys=2").unwrap(), r#"Some("b") Some(2) true"#);
+    }
+
+    #[test]
+    fn a_wrong_setting_is_quoted() {
+        for wrong in ["keys=0", "keys=10", "keys=x", "keys", "sorted=1", "key=1"] {
+            let error = check(wrong).unwrap_err();
+            assert!(error.starts_with("--load: ") && error.ends_with(&format!("`{wrong}`")));
+        }
+    }
+}

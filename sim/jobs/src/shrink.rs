@@ -1,0 +1,187 @@
+//! Reduces a failing run to a small scenario: one that the user names, or those of a whole job.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use detsim::language::ast::Line;
+use detsim::language::steps::PIN;
+use detsim::shrink;
+use detsim_campaign::folder::{Folder, write};
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
+use detsim_campaign::shrink::{scenario_text, shrink_run};
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Context, Named, Usage, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::summary;
+use detsim_results::command;
+use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
+
+/// How many seeds are searched for a failure if none is given.
+const SEEDS: u64 = 100;
+/// Maximum number of failure signatures shrunk automatically, worst first.
+const KINDS_MAX: usize = 5;
+
+/// What to shrink.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
+    pub run: String,
+    /// The seed, if the file has none. `None` means the first seed that fails.
+    pub seed: Option<u64>,
+    /// For how long to try. Shrinking stops earlier when it makes no more progress.
+    pub budget: Duration,
+    /// The lines that contain one of these texts stay as they are.
+    pub pin: Vec<String>,
+    /// Where the result is saved. `None` means a new directory.
+    pub file: Option<PathBuf>,
+}
+
+/// The result of [`shrink()`].
+#[derive(Clone, Debug)]
+pub struct Shrunk {
+    /// The small scenario.
+    pub text: String,
+    /// Where it was saved.
+    pub file: PathBuf,
+    /// Whether time ran out, so that a smaller scenario may fail too.
+    pub is_unfinished: bool,
+}
+
+/// Shrinks the shortest run of each failure within the `budget`, from its plan in the campaign's
+/// folder, and saves the result there. A run that cannot be shrunk is left as it is.
+pub(crate) fn shrink_failures(
+    context: &Context,
+    runs: &mut [RunSummary],
+    campaign: &Campaign,
+    choice: &Choice,
+    budget: Duration,
+) {
+    if budget.is_zero() {
+        return;
+    }
+    let failed: Vec<RunSummary> = runs.iter().filter(|it| it.has_failed()).cloned().collect();
+    let is_selected = |run: &&RunSummary| {
+        run.verdict >= Verdict::Unmet && choice.of(&run.scenario).is_deterministic()
+    };
+    let groups = summary::groups(&failed);
+    let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
+    for run in shortest.filter(is_selected).take(KINDS_MAX) {
+        if interrupt::is_requested() {
+            return;
+        }
+        let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
+        context.monitor.note(&format!("shrinking {what}"));
+        let small = match shrink_one(context, run, campaign, choice, budget) {
+            Ok(small) => small,
+            Err(_) if interrupt::is_requested() => return,
+            Err(Usage(why)) => {
+                context.monitor.note(&format!("{what} was not shrunk: {why}"));
+                continue;
+            }
+        };
+        if let Some(run) = runs.iter_mut().find(|it| **it == *run) {
+            run.small = Some(small);
+        }
+    }
+}
+
+fn shrink_one(
+    context: &Context,
+    run: &RunSummary,
+    campaign: &Campaign,
+    choice: &Choice,
+    budget: Duration,
+) -> Result<ShrunkRun, Usage> {
+    let folder = &campaign.folder;
+    let page = run.page.as_deref().unwrap_or_default();
+    let name = page.strip_suffix(".html").unwrap_or(page);
+    let plan = folder.path().join(format!("{name}.plan"));
+    let plan = context.library().one(&plan.to_string_lossy())?;
+    let loaded = Loaded { name: run.scenario.clone(), ..plan };
+    let record = run_in(choice, &loaded, run.seed);
+    if run_summary::signature(&record) != run.signature {
+        return Err(Usage("replaying the run did not reproduce the failure".to_owned()));
+    }
+    let shrunk = shrink_run(&loaded, record, choice, budget, campaign.workers)?;
+    let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };
+    let RunSummary { explanation, consequences, .. } = RunSummary::of(&shrunk.record);
+    let small = ShrunkRun {
+        needs: shrink::needs(&shrunk.record, context.registry.vocabulary()) + unfinished,
+        explanation,
+        consequences,
+        scenario: format!("{name}-small.scenario"),
+        page: format!("{name}-small.html"),
+    };
+    let command = command::line(["detsim", "replay", &small.scenario]);
+    folder
+        .put(&small.scenario, scenario_text(&loaded, &shrunk))
+        .and_then(|_| folder.put_run(&small.page, &shrunk.record, &command))
+        .map_err(|error| Usage(format!("{}: {error}", shown(folder.path()))))?;
+    Ok(small)
+}
+
+/// Shrinks a run and saves the resulting scenario.
+///
+/// # Errors
+///
+/// If the run cannot be read or does not fail, or the result cannot be written.
+pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
+    let Named { mut loaded, seed, choice } = Named::find(&options.run, options.seed, context)?;
+    choice.require_deterministic("shrink")?;
+    options.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+    let began = Instant::now();
+    let record = failing(&loaded, seed, &choice)?;
+    let RunRecord { seed, ref signature, .. } = record;
+    context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
+    interrupt::defer();
+    let budget = options.budget.saturating_sub(began.elapsed());
+    let shrunk = shrink_run(&loaded, record, &choice, budget, context.workers())?;
+    let text = scenario_text(&loaded, &shrunk);
+    let kept = match &options.file {
+        Some(file) => write(file, &text).map(|()| file.clone()),
+        None => {
+            let folder = Folder::open(context.out.as_deref(), "shrink")?;
+            let name = folder.name(&RunRecord::of(&loaded.name, seed));
+            folder.put(&format!("{name}.scenario"), &text)
+        }
+    };
+    let file = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;
+    Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished })
+}
+
+/// The named run, or the scenario's first failing run.
+fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
+    let seeds = seed.map_or(1..=SEEDS, |seed| seed..=seed);
+    let mut last = None;
+    for seed in seeds.clone() {
+        let record = run_in(choice, loaded, seed);
+        if record.verdict >= Verdict::Unmet {
+            return Ok(record);
+        }
+        last = Some(record);
+    }
+    let name = &loaded.name;
+    let Some(record) = last.filter(|_| seeds.start() == seeds.end()) else {
+        return Err(Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}")));
+    };
+    let verdict = record.verdict.name();
+    let seed = record.seed;
+    let reason = &record.reason;
+    let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
+}
+
+/// Pins the lines that contain `text`.
+fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
+    let has_it =
+        |line: &&mut Line| Line { comment: None, ..(**line).clone() }.to_string().contains(text);
+    let lines: Vec<&mut Line> = loaded.script.lines.iter_mut().filter(has_it).collect();
+    if lines.is_empty() || text.trim().is_empty() {
+        return Err(Usage(format!("--pin: no line of {} contains `{text}`", loaded.name)));
+    }
+    lines.into_iter().for_each(|line| line.comment = Some(PIN.to_owned()));
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! Makes a profile of the commands of a user's programs.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use detsim::language::apps::split;
+use detsim::language::ast::Statement;
+use detsim::language::value::{Settings, Value};
+use detsim::run::Registry;
+use detsim_campaign::Usage;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::paths::shown;
+use detsim_record::RunRecord;
+
+/// The name of that profile.
+const NAME: &str = "app";
+
+/// The user's programs, at which a sweep aims its faults.
+#[derive(Clone, Debug, Default)]
+pub struct Apps {
+    /// A command for each program, in which `${endpoints}` stands for the members' URLs.
+    pub commands: Vec<String>,
+    /// How many copies of each program run, each on its own host. At least one does.
+    pub copies: u8,
+    /// The files and directories that the programs read, separated by commas.
+    pub files: Option<String>,
+    /// How long after its exit a program is restarted. No exit then fails a run.
+    pub restart: Option<Duration>,
+    /// How many processors each program sees.
+    pub cores: Option<u64>,
+    /// Whether the cluster is also restored from a snapshot.
+    pub restore: bool,
+    /// The nemeses to leave out.
+    pub without: Vec<String>,
+}
+
+impl Apps {
+    /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
+    pub(super) fn save(&self, folder: &Folder, registry: Registry) -> Option<String> {
+        let saved = folder.put(&format!("{NAME}.scenario"), self.profile(registry).ok()??.text());
+        let path = saved.as_deref().ok().map(shown);
+        folder.note(saved);
+        path
+    }
+
+    /// `None` if there is no program.
+    pub(super) fn profile(&self, registry: Registry) -> Result<Option<Loaded>, Usage> {
+        if self.commands.is_empty() {
+            return Ok(None);
+        }
+        let mut words = self.commands.iter().flat_map(|it| split(it).unwrap_or_default().1);
+        if let Some(word) = words.find(|it| ["&&", "||", "|", ">"].contains(&it.as_str())) {
+            return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
+        }
+        let mut text = format!("profile{}", if self.restore { " restore" } else { "" });
+        text.extend(self.without.iter().map(|it| format!(" without={it}")));
+        text += "\ncluster n1 n2 n3\n";
+        let commands =
+            self.commands.iter().flat_map(|it| std::iter::repeat_n(it, self.copies.max(1).into()));
+        for (command, number) in commands.zip(1..) {
+            let all = [
+                ("cmd", Some(Value::Text(command.clone()))),
+                ("files", self.files.clone().map(Value::Text)),
+                ("restart", self.restart.map(Value::Duration)),
+                ("cpus", self.cores.map(Value::Count)),
+            ];
+            let settings = Settings(
+                all.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect(),
+            );
+            text += &format!("{}\n", Statement::App { name: format!("a{number}"), settings });
+        }
+        // The user has written no file, so a line and a column would mean nothing.
+        let unplaced = |Usage(all)| {
+            Usage(format!(
+                "--app: {}",
+                all.lines().next().and_then(|it| it.split_once(": ")).map_or(&*all, |it| it.1)
+            ))
+        };
+        Ok(Some(parse(NAME, NAME, &text, registry).map_err(unplaced)?.0))
+    }
+}
+
+/// A scenario under the name by which `replay` finds it, given the file of [`Apps::save`].
+pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, Loaded> {
+    match file.filter(|_| scenario.name == NAME) {
+        Some(file) => Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() }),
+        None => Cow::Borrowed(scenario),
+    }
+}
+
+/// Keeps a run from counting as a test if one of its applications has never reached etcd.
+pub(super) fn note_unconnected(record: &mut RunRecord) {
+    let history = &record.history;
+    if let Some(app) = history.apps.iter().find(|it| history.is_unconnected(it))
+        && record.verdict.is_green()
+    {
+        let name = history.app_name(app);
+        record.remarks = vec![format!(
+            "{name} never got an answer from etcd: its command may lack `${{endpoints}}`"
+        )];
+        record.is_vacuous = true;
+    }
+}

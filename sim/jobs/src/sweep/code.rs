@@ -1,0 +1,219 @@
+//! Measures the line coverage of a sweep's sandboxed server, and finds the lines of a patch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use detsim::capability::Capability;
+use detsim_campaign::Usage;
+use detsim_campaign::paths::shown;
+use detsim_campaign::worlds::{Choice, named};
+use detsim_results::code::{CodeCoverage, package};
+use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
+
+/// The file that has a sweep's coverage, for `--resume` and `detsim merge`.
+pub const NAME: &str = "coverage.json";
+
+/// How a sweep treats the code of an etcd binary in the sandbox.
+#[derive(Clone, Debug, Default)]
+pub struct CodeOptions {
+    /// A unified diff with which the server was built. The report lists the lines that it changes
+    /// or guards, and that never ran.
+    pub diff: Option<PathBuf>,
+    /// The server without its patch: `etcd=PATH`. A known defect then fails a run if only the
+    /// patched server shows it.
+    pub base: Option<String>,
+    /// Whether the measurement of line coverage is off.
+    pub no_coverage: bool,
+}
+
+/// The coverage of a sweep's first server.
+pub struct Meter {
+    coverage: Arc<Coverage>,
+    /// The indices of the lines of a patch, ascending.
+    changed: Option<Vec<usize>>,
+    /// The files of a diff that may change the server, but in none of those lines.
+    unmatched: BTreeSet<String>,
+    runs: AtomicU64,
+}
+
+impl Meter {
+    /// `None` unless the server is an etcd in the sandbox. It is an error to give a patch of
+    /// another. `entered` has the texts for which `has_entered` will be asked.
+    pub(super) fn new(
+        options: &CodeOptions,
+        choice: &Choice,
+        entered: &[&str],
+    ) -> Result<Option<Meter>, Usage> {
+        let is_wanted = choice.kind().has(Capability::Stalls) && !options.no_coverage;
+        let program = choice.servers().first().map(|it| &it.program);
+        let Some(program) = program.filter(|it| is_wanted && !Code::of(it).lines.is_empty()) else {
+            let what = "--diff and --base need --world sandbox, and an etcd of Go 1.16 or later";
+            let has_patch = options.diff.is_some() || options.base.is_some();
+            return if has_patch { Err(Usage(what.to_owned())) } else { Ok(None) };
+        };
+        let code = Code::of(program);
+        let mut unmatched = BTreeSet::new();
+        let changed = match (&options.diff, &options.base) {
+            (Some(diff), _) => Some(changed_by(diff, &code, &mut unmatched)?),
+            (_, Some(base)) => Some(changed_since(base, &code)?),
+            _ => None,
+        };
+        // A changed condition may run all the time, and matter only with its rarer outcome.
+        let changed = changed.map(|lines| code.with_outcomes(&lines));
+        let is_asked = |at: &usize| {
+            let function = code.lines[*at].function;
+            at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
+                && entered.iter().any(|end| code.functions[function].name.ends_with(end))
+        };
+        let counted = (0..code.lines.len()).filter(is_asked);
+        let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(counted)));
+        Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
+    }
+
+    pub(super) fn begin_run(&self) -> Arc<RunCoverage> {
+        self.runs.fetch_add(1, Relaxed);
+        Arc::new(RunCoverage::new(self.coverage.clone()))
+    }
+
+    /// The name of a line's function.
+    fn function(&self, line: usize) -> &str {
+        &self.coverage.code.functions[self.coverage.code.lines[line].function].name
+    }
+
+    /// Whether a run with these lines has entered the functions whose names end like this. `None`
+    /// if the server has none.
+    pub(super) fn has_entered(&self, lines: &[usize], end: &str) -> Option<bool> {
+        let exists = self.coverage.code.functions.iter().any(|it| it.name.ends_with(end));
+        exists.then(|| lines.iter().any(|line| self.function(*line).ends_with(end)))
+    }
+
+    /// What all runs have executed.
+    pub(super) fn totals(&self) -> CodeCoverage {
+        let lines = &self.coverage.code.lines;
+        let mut all = CodeCoverage::default();
+        (all.runs, all.unmatched) = (self.runs.load(Relaxed), self.unmatched.clone());
+        for (index, Line { file, number, .. }) in lines.iter().enumerate() {
+            let own = all.functions.entry(self.function(index).to_owned()).or_default();
+            let runs = self.coverage.runs(index);
+            if own.lines.is_empty() {
+                (own.package, own.runs) = (package(file).to_owned(), runs.into());
+            }
+            *own.lines.entry(file.to_string()).or_default().entry(*number).or_default() |= runs > 0;
+        }
+        if let Some(changed) = &self.changed {
+            let files = all.changed.insert(BTreeMap::new());
+            for Line { file, number, .. } in changed.iter().map(|it| &lines[*it]) {
+                files.entry(file.to_string()).or_default().insert(*number);
+            }
+        }
+        all
+    }
+}
+
+/// The coverage that a sweep has left in its folder, if any.
+pub(super) fn saved(folder: &Path) -> Option<CodeCoverage> {
+    serde_json::from_slice(&std::fs::read(folder.join(NAME)).ok()?).ok()
+}
+
+fn lines_where(code: &Code, is_changed: impl Fn(&Line) -> bool) -> Vec<usize> {
+    (0..code.lines.len()).filter(|it| is_changed(&code.lines[*it])).collect()
+}
+
+/// All lines of the functions that another binary lacks, or has with other instructions.
+fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
+    let (_, program) = named(base).map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
+    let old = Code::of(&program);
+    if old.lines.is_empty() {
+        return Err(Usage(format!("--base: {} is no etcd binary", shown(&program))));
+    }
+    let old = BTreeSet::from_iter(old.functions.iter().map(|it| (&it.name, it.fingerprint)));
+    let is_new = code.functions.iter().map(|it| !old.contains(&(&it.name, it.fingerprint)));
+    let is_new = Vec::from_iter(is_new);
+    Ok(lines_where(code, |line| is_new[line.function]))
+}
+
+fn changed_by(
+    diff: &Path,
+    code: &Code,
+    unmatched: &mut BTreeSet<String>,
+) -> Result<Vec<usize>, Usage> {
+    let wrong = |what: String| Usage(format!("--diff: {}: {what}", shown(diff)));
+    let bytes = std::fs::read(diff).map_err(|error| wrong(error.to_string()))?;
+    let files = BTreeSet::from_iter(code.lines.iter().map(|it| &*it.file));
+    let mut changed = BTreeSet::new();
+    for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).map_err(wrong)? {
+        // Import paths have a major version where etcd's repository mostly has none.
+        let end = format!("/{path}").replace("/v3/", "/");
+        let meant = files.iter().filter(|it| it.replace("/v3/", "/").ends_with(&end));
+        let file = meant.min_by_key(|it| it.len());
+        let own = lines_where(code, |it| lines.contains(&it.number) && Some(&&*it.file) == file);
+        let is_built =
+            path.ends_with("go.mod") || path.ends_with(".go") && !path.ends_with("_test.go");
+        unmatched.extend((own.is_empty() && is_built).then(|| path.to_owned()));
+        changed.extend(own);
+    }
+    Ok(changed.into_iter().collect())
+}
+
+/// The changed lines of each new file of a unified diff. Where lines were only removed, those are
+/// two on either side, since the nearest is often a brace.
+fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
+    let mut files: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
+    let mut path = "";
+    let mut next = None;
+    let mut lines = text.lines().zip(1..).peekable();
+    while let Some((line, number)) = lines.next() {
+        let following = lines.peek().map_or("", |it| it.0);
+        if let Some(new) = following.strip_prefix("+++ ").filter(|_| line.starts_with("--- ")) {
+            path = new.split('\t').next().unwrap_or_default();
+            // git's prefix is `b/`, or another letter with `diff.mnemonicPrefix`.
+            let plain = path.split_once('/').filter(|it| it.0.len() == 1);
+            (path, next) = (plain.map_or(path, |it| it.1), None);
+            files.entry(path).or_default();
+        } else if let Some(hunk) = line.strip_prefix("@@ ") {
+            let start = hunk.split_once('+').and_then(|it| it.1.split([',', ' ']).next());
+            let start = start.and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < 1 << 31);
+            next = Some(start.ok_or(format!("line {number} is no valid header of a hunk"))?);
+        } else if line == "-- " {
+            // The signature of `git format-patch`.
+            next = None;
+        } else if let Some(at) = &mut next {
+            let changed = files.entry(path).or_default();
+            match line.chars().next() {
+                Some('-')
+                    if following.starts_with(['-', '+']) && !following.starts_with("--- ") => {}
+                Some('-') => changed.extend(at.saturating_sub(2)..*at + 2),
+                Some('+') => _ = changed.insert(std::mem::replace(at, *at + 1)),
+                Some(' ') | None => *at += 1,
+                Some(_) => {}
+            }
+        }
+    }
+    match files.is_empty()
+        && !text.is_empty()
+        && !text.lines().any(|it| it.starts_with("diff --git "))
+    {
+        true => Err("expected a unified diff, as `git diff --no-color` prints it".to_owned()),
+        false => Ok(files),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_diff_gives_added_lines_and_the_neighbours_of_removed_ones() {
+        let diff = "diff --git a/x.go b/x.go\n--- a/x.go\n+++ b/x.go\n\
+                    @@ -4,3 +4,4 @@ func f(a +1) {\n a\n-b\n+c\n+d\n e\n\
+                    @@ -20,3 +21 @@\n a\n-b\n-c\n\
+                    --- /dev/null\n+++ w/y/z.go\t2026-01-01\n@@ -0,0 +1 @@\n+a\n-- \n2.39\n";
+        let expected = [("x.go", [5, 6, 20, 21, 22, 23].into()), ("y/z.go", [1].into())];
+        assert_eq!(read_diff(diff), Ok(expected.into()));
+        assert!(read_diff("package main\n").is_err() && read_diff("\x1b[1mdiff --git a").is_err());
+        assert!(read_diff("--- a\n+++ b\n@@ -1 +x @@\n").unwrap_err().contains("line 3"));
+    }
+}

@@ -1,0 +1,431 @@
+//! Swarm testing, or the user's scenarios over many seeds. Each result is logged as
+//! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
+//! when its seeds or budget run out or it is interrupted, and can be resumed.
+
+mod apps;
+mod base;
+mod code;
+mod recorder;
+mod state;
+mod suite;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim::capability::Capability;
+use detsim::check::Checker;
+use detsim::language::Script;
+use detsim::language::ast::Statement;
+use detsim::language::value::{show_duration, show_percent};
+use detsim::requests;
+use detsim::seed::{Draw, Streams};
+use detsim::swarm::goals;
+use detsim::swarm::profiles::Subject;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::job::{Job, Keep, run_in, run_within};
+use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::paths::shown;
+use detsim_campaign::progress::{Goal, rough_duration};
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::seeds::shard::Shard;
+use detsim_campaign::worlds::{Choice, WorldKind};
+use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_record::words::counted;
+use detsim_record::{Finding, Rule, RunRecord, Verdict};
+use detsim_reports::obligations::Counts;
+use detsim_reports::sweep::code::PROFILE;
+use detsim_reports::sweep::results::{Results, SeedResult};
+use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
+use detsim_results::run_summary::RunSummary;
+
+use self::state::Head;
+use crate::cases::request_table;
+use crate::repeat::{hash, repeat};
+use crate::shrink::shrink_failures;
+
+pub use self::apps::Apps;
+pub use self::code::CodeOptions;
+pub(crate) use self::recorder::SweepRecorder;
+pub(crate) use self::suite::Suite;
+
+/// The name of all generated scenarios; the seed identifies each.
+pub const NAME: &str = detsim_results::nights::GENERATED;
+/// The sweep's own files. All others in its folder belong to failed runs.
+pub(crate) const OWN_FILES: [&str; 6] =
+    [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
+/// The default budget for an unbounded seed range.
+const BUDGET: Duration = Duration::from_secs(60);
+
+/// The built-in scenarios get one part in so many of the budget for a patched server.
+const BUILT_IN_ONE_IN: u32 = 3;
+
+/// What to sweep. By default, generated scenarios run for a minute, and no failure is shrunk.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Files, directories or names of scenarios and profiles. [`NAME`] stands for the generated
+    /// scenarios, which run if nothing else is named.
+    pub scenarios: Vec<String>,
+    /// The user's programs.
+    pub apps: Apps,
+    /// The seeds. `None` means all from 1 on.
+    pub seeds: Option<Seeds>,
+    /// No run starts after this time. `None` means one minute, unless the seeds have an end.
+    pub budget: Option<Duration>,
+    /// The part of the seeds that runs here.
+    pub shard: Option<Shard>,
+    /// For how long a generated scenario injects faults. `None` leaves that to the world.
+    pub faults: Option<Duration>,
+    /// The known defects of etcd that generated scenarios may trigger, separated by commas.
+    pub reproduce: Option<String>,
+    /// Line coverage, and the patch of the server.
+    pub code: CodeOptions,
+    /// For how long each kind of failure is shrunk.
+    pub shrink: Duration,
+    /// Of 10,000 simulated runs, so many are repeated to check their determinism.
+    pub repeated_per_10k: u32,
+    /// Whether to continue the latest sweep, or the one in the context's directory.
+    pub resume: bool,
+    /// Whether the monitor gets each generated scenario when its run has ended.
+    pub announces_scenarios: bool,
+}
+
+/// The result of a sweep.
+pub struct Swept {
+    /// The runs, and what they have reached.
+    pub results: Results,
+    /// What they could have reached.
+    pub goals: CoverageGoals<'static>,
+    /// A failed test case, if shards are missing or unfinished.
+    pub incomplete: Option<RunSummary>,
+    /// The statistics, as `sweep.json` has them.
+    pub json: String,
+    /// The exit code and the directory.
+    pub conclusion: Conclusion,
+}
+
+impl Options {
+    fn seeds(&self) -> Seeds {
+        self.seeds.unwrap_or(Seeds::ALL)
+    }
+
+    fn budget(&self) -> Option<Duration> {
+        self.budget.or(self.seeds().last.is_none().then_some(BUDGET))
+    }
+
+    /// `seeds 1.., shard 3/8 for 10m`.
+    fn extent(&self) -> String {
+        let shard = self.shard.map(|shard| format!(", shard {shard}")).unwrap_or_default();
+        let budget = self.budget().map(|budget| format!(" for {}", rough_duration(budget)));
+        format!("seeds {}{shard}{}", self.seeds(), budget.unwrap_or_default())
+    }
+}
+
+/// Runs a sweep, shrinks its failures, and writes the reports.
+///
+/// # Errors
+///
+/// If a scenario cannot be read, the options do not fit the world, or the directory cannot be used.
+pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
+    let suite = Suite::new(context, options)?;
+    if options.repeated_per_10k > 0 {
+        suite.choice.require_deterministic("--check-determinism")?;
+    }
+    let (recorder, campaign) = execute(context, options, &suite)?;
+    Ok(recorder.conclude(&campaign))
+}
+
+/// The scripts that a sweep would run. Of seeds without an end, only the first counts.
+///
+/// # Errors
+///
+/// If a scenario cannot be read, or the options do not fit the world.
+pub fn scripts(
+    context: &Context,
+    options: &Options,
+) -> Result<impl Iterator<Item = Script>, Usage> {
+    let suite = Suite::new(context, options)?;
+    let Seeds { first, last } = options.seeds();
+    let shard = options.shard.unwrap_or_default();
+    let seeds = (first..=last.unwrap_or(first)).filter(move |seed| shard.has(*seed));
+    Ok(seeds.flat_map(move |seed| {
+        let named = suite.scenarios.iter().map(|scenario| suite.draw(scenario, seed));
+        let all = suite.generates.then(|| suite.swarm.draw(seed)).into_iter().chain(named);
+        Vec::from_iter(all.map(|drawn| drawn.script))
+    }))
+}
+
+/// Runs the seeds and shrinks the failures.
+///
+/// # Errors
+///
+/// If the shard is empty, the folder cannot be used, or the sweep in it has other options.
+pub(crate) fn execute(
+    context: &Context,
+    options: &Options,
+    suite: &Suite,
+) -> Result<(SweepRecorder, Campaign), Usage> {
+    let shard = options.shard.unwrap_or_default();
+    if let Some(seeds) = options.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
+        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty")));
+    }
+    let repeated = show_percent(options.repeated_per_10k);
+    let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).of(suite);
+    let gate = Gate::new(suite.demands.clone(), &context.criteria);
+    let out = context.out.as_deref();
+    let extent = options.extent();
+    let key = format!("{extent}; {:?}", suite.demands);
+    let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
+    let mut recorder = if options.resume || spent.is_some() {
+        let recorder = SweepRecorder::resume(head, out)?;
+        let runs = counted(recorder.results.runs.len(), "runs");
+        context.monitor.note(&format!("resuming after {runs}"));
+        recorder
+    } else {
+        SweepRecorder::begin(head, out)?
+    };
+    let workers = context.workers();
+    let folder = recorder.folder.clone();
+    let location = shown(folder.path());
+    context
+        .monitor
+        .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
+    // With `--resume`, the user grants the budget anew.
+    let spent = spent.filter(|_| !options.resume).unwrap_or_default();
+    let campaign = Campaign::new(workers, folder, gate).resumable(key, spent);
+    run(context, options, suite, &mut recorder, &campaign);
+    recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
+    let is_finished = !interrupt::is_requested();
+    shrink_failures(context, &mut recorder.results.runs, &campaign, &suite.choice, options.shrink);
+    recorder.log_shrunk_runs();
+    if is_finished {
+        recorder.finish();
+    }
+    Ok((recorder, campaign))
+}
+
+/// One run of a sweep.
+enum Task<'a> {
+    /// The scenario that this seed generates.
+    Generated(u64),
+    Given(Job<'a>),
+    /// A built-in scenario, on a patched server.
+    BuiltIn(Job<'a>),
+}
+
+/// Does the runs that `recorder` does not have yet.
+fn run(
+    context: &Context,
+    options: &Options,
+    suite: &Suite,
+    recorder: &mut SweepRecorder,
+    campaign: &Campaign,
+) {
+    let seeds = options.seeds();
+    let shard = options.shard.unwrap_or_default();
+    let done = recorder.results.runs.iter().map(|run| (run.scenario.clone(), run.seed));
+    let done: BTreeSet<(String, u64)> = done.collect();
+    let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
+    let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
+    let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
+    let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
+    let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
+    let all =
+        shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
+    // The number of built-in scenarios is not known in advance.
+    let runs = all.filter(|_| suite.base.is_none()).map(|it| it.saturating_sub(done.len() as u64));
+    // Each scenario runs once, whatever the budget.
+    let goal = Goal { runs, time: options.budget(), least: per_seed + fixed.len() as u64 };
+    let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
+    let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
+    let mut tasks = in_turns(given.flatten().filter(left), generated);
+    let base = suite.base.as_ref().filter(|_| suite.generates && shard.is_first());
+    let share = options.budget().map_or(Duration::MAX, |it| it / BUILT_IN_ONE_IN);
+    let built_in =
+        base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
+    // The first seed precedes the built-in scenarios, so that it runs whatever they take.
+    let first = Vec::from_iter(tasks.by_ref().take(base.map_or(0, |_| per_seed as usize)));
+    let fixed = fixed.into_iter().filter(left).map(Task::Given);
+    let tasks = fixed.chain(first).chain(built_in).chain(tasks);
+    let profile = options.apps.save(&recorder.folder, context.registry);
+    let work = |task| {
+        let (swept, record) =
+            sweep_one(context, &task, suite, profile.as_deref(), options.repeated_per_10k);
+        let counts = observe(&task, &record, suite);
+        let selected = swept.summary.has_failed() || context.monitor.wants_runs();
+        counts.then(|| (swept, selected.then(|| Box::new(record))))
+    };
+    campaign.run_each(tasks, goal, work, |done| {
+        let Some((swept, record)) = done else { return Verdict::Skipped };
+        let verdict = swept.summary.verdict;
+        if options.announces_scenarios {
+            context.monitor.announce(&swept.script);
+        }
+        let again = recorder.add(context, swept, record.as_deref());
+        record.iter().for_each(|record| campaign.show_run(record, &suite.choice, again));
+        verdict
+    });
+    recorder.head.left_out.extend(base.and_then(|it| it.left_out(&recorder.results.runs)));
+    recorder.results.sort();
+}
+
+/// Takes note of a run for the choice of later ones. Returns whether it belongs in the results.
+fn observe(task: &Task<'_>, record: &RunRecord, suite: &Suite) -> bool {
+    match task {
+        Task::Generated(_) => {}
+        Task::Given(job) => suite.observe(job.scenario, record.verdict),
+        Task::BuiltIn(job) => return suite.base.iter().all(|it| it.counts(job.scenario, record)),
+    }
+    true
+}
+
+/// Both kinds of runs, in the order of their seeds.
+fn in_turns<'a>(
+    given: impl Iterator<Item = Job<'a>>,
+    mut generated: impl Iterator<Item = u64>,
+) -> impl Iterator<Item = Task<'a>> {
+    let mut given = given.peekable();
+    let mut reached = 0;
+    std::iter::from_fn(move || {
+        if let Some(job) = given.next_if(|job| job.seed <= reached) {
+            return Some(Task::Given(job));
+        }
+        let Some(seed) = generated.next() else { return given.next().map(Task::Given) };
+        reached = seed;
+        Some(Task::Generated(seed))
+    })
+}
+
+/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
+/// `profile` is the file that stands for `--app`.
+fn sweep_one(
+    context: &Context,
+    task: &Task<'_>,
+    suite: &Suite,
+    profile: Option<&str>,
+    check_per_10k: u32,
+) -> (SeedResult, RunRecord) {
+    // A saved scenario must fail without the options of the sweep.
+    let text = |scenario: &Loaded| {
+        suite.choice.of(&scenario.name).criteria.apply(&scenario.script).to_string()
+    };
+    let generated;
+    let (job, (features, profiles), mut script) = match task {
+        Task::Given(job) if job.scenario.is_profile() => {
+            let drawn = suite.draw(job.scenario, job.seed);
+            generated = job.scenario.drawn(drawn.script);
+            let job = Job { scenario: &generated, ..*job };
+            (job, (drawn.features, drawn.profiles), text(&generated))
+        }
+        Task::Given(job) if matches!(job.scenario.form, Form::Drawn) => {
+            (*job, Default::default(), text(job.scenario))
+        }
+        Task::Given(job) => (*job, Default::default(), String::new()),
+        Task::BuiltIn(job) => {
+            let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
+            (*job, Default::default(), script.to_string())
+        }
+        Task::Generated(seed) => {
+            let drawn = suite.swarm.draw(*seed);
+            generated = Loaded::generated(drawn.script, context.registry);
+            let job = Job { scenario: &generated, seed: *seed };
+            (job, (drawn.features, drawn.profiles), text(&generated))
+        }
+    };
+    let choice = suite.choice.of(&job.scenario.name);
+    let repeated = choice.is_deterministic()
+        && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
+    let choice = if repeated { &choice.hashing_memory() } else { choice };
+    let covered = suite.meter.as_ref().map(code::Meter::begin_run);
+    let covering = covered.clone().map(|it| choice.covering(it));
+    let measured = covering.as_ref().unwrap_or(choice);
+    let mut record = match task {
+        Task::BuiltIn(_) => run_within(&job, measured, None, base::CPU_TIME_MAX),
+        _ => run_in(measured, job.scenario, job.seed),
+    };
+    let regression =
+        suite.base.as_ref().and_then(|it| it.regression(choice, job.scenario, &record));
+    if let Some((why, strict)) = &regression {
+        (record, script) = (run_in(choice, strict, job.seed), strict.text());
+        record.remarks.push(why.clone());
+    }
+    apps::note_unconnected(&mut record);
+    let lines = covered.map(|it| it.lines()).unwrap_or_default();
+    let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
+    if repeated && !interrupt::is_requested() {
+        compare(context, &mut record, &job, choice);
+    }
+    detsim_campaign::inside::explain_hang(&job, choice, &mut record);
+    let mut summary = RunSummary::of(&record);
+    summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
+    summary.command =
+        context.replay_command(&apps::as_file(job.scenario, profile), &record, choice);
+    let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
+    swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
+    swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
+    swept.obligations = Counts::of(&record);
+    let reached = |(name, subject): (String, Subject)| {
+        Some((name.replace(' ', "-"), has_reached(&subject, suite, &swept.goals, &lines)?))
+    };
+    swept.subjects = profiles.into_iter().filter_map(reached).collect();
+    (swept, record)
+}
+
+/// Whether a run has reached what a profile exists for. `None` if the world does not show that.
+fn has_reached(
+    subject: &Subject,
+    suite: &Suite,
+    goals: &[String],
+    lines: &[usize],
+) -> Option<bool> {
+    let by_function = || suite.meter.as_ref()?.has_entered(lines, subject.enters.as_ref()?);
+    let by_goal = || {
+        let goal = goals::GOALS.iter().find(|it| Some(it.name) == subject.goal)?;
+        let is_visible = goal.needs.iter().all(|need| suite.swarm.capabilities.has(*need));
+        is_visible.then(|| goals.iter().any(|it| it == goal.name))
+    };
+    by_function().or_else(by_goal)
+}
+
+/// All that runs could reach in a world.
+fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
+    let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
+    let goals = goals.map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+    let rules = Checker::ALL
+        .iter()
+        // No generated scenario has an application.
+        .filter(|checker| **checker != Checker::App)
+        .flat_map(|checker| checker.rules().map(move |rule| (checker, rule)))
+        .filter(|(checker, rule)| {
+            world.has(Capability::Internals) || !checker.needs_internals_for(*rule)
+        })
+        .map(|(checker, rule)| format!("{}/{}", checker.name(), rule.name()));
+    CoverageGoals {
+        goals: goals.collect(),
+        requested: request_table(),
+        rules: rules.collect(),
+        left_out: Vec::new(),
+    }
+}
+
+/// Repeats a run. A different trace is a harness error.
+fn compare(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Choice) {
+    let explanation = match repeat(context, job, choice, Keep::Nothing) {
+        Ok((again, _)) if again.trace_hash == record.trace_hash => return,
+        Ok((again, _)) => {
+            let [here, there] = [record.trace_hash, again.trace_hash].map(hash);
+            format!("the trace hash was {here} here, but {there} in a fresh process")
+        }
+        Err(why) => format!("the run could not be repeated in a fresh process: {why}"),
+    };
+    add_determinism_finding(record, explanation);
+}
+
+/// Records a failed determinism check. More severe findings keep the verdict and the signature.
+fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
+    let finding =
+        Finding::of(Rule::TraceHash, explanation, detsim_record::Time(record.simulated_ns));
+    record.findings.push(finding);
+    detsim_record::diagnosis::rank(record);
+}

@@ -1,0 +1,215 @@
+//! Records a sweep's results in its folder, and writes its reports.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use detsim::language::value::show_duration;
+use detsim::swarm::LONG;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::worlds::{Choice, LOOP, WorldKind};
+use detsim_campaign::{Campaign, Context, Usage, header, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::sweep::code::{PROFILE, profile};
+use detsim_reports::sweep::results::{Results, SeedResult};
+use detsim_reports::sweep::swarm as report;
+use detsim_reports::sweep::swarm::CoverageGoals;
+use detsim_results::code::CodeCoverage;
+
+use super::state::{Head, StateFile};
+use super::{NAME, Swept, code, coverage};
+use crate::cases::own_case;
+
+/// Of the runs of a scenario that fail alike, so many are saved, and then only shorter ones. One
+/// that fails with every seed would fill the disk in a night.
+const SAVED_MAX: u32 = 100;
+
+/// A sweep's results.
+pub struct SweepRecorder {
+    state: StateFile,
+    /// What is swept.
+    pub head: Head,
+    /// The output folder.
+    pub folder: Arc<Folder>,
+    /// The finished runs.
+    pub results: Results,
+    /// Missing or unfinished shards of a merge.
+    pub gaps: Vec<String>,
+    /// By scenario and failure: how many runs were saved, and the fewest operations among them.
+    saved: BTreeMap<(String, String), (u32, u64)>,
+}
+
+impl SweepRecorder {
+    /// Begins a sweep in the named folder, or in a new one.
+    pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::open(out, "sweep")?;
+        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Results::default()))
+    }
+
+    /// Continues the sweep in the named folder, or the newest.
+    pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::resume(out, "sweep")?;
+        let (state, mut results) = StateFile::resume(folder.path(), &head)?;
+        results.code = code::saved(folder.path());
+        Ok(SweepRecorder::new(state, head, folder, results))
+    }
+
+    /// Merges compatible sweeps into `folder`, counting each run once.
+    ///
+    /// # Errors
+    ///
+    /// If a folder holds no sweep, or the sweeps have different options.
+    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
+        let (state, head, results, gaps) = StateFile::merge(folders, &folder)?;
+        let mut merged = SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) };
+        folders.iter().for_each(|folder| merged.add_code(code::saved(folder)));
+        Ok(merged)
+    }
+
+    /// Adds the line coverage of some runs, if it was measured.
+    pub(super) fn add_code(&mut self, code: Option<CodeCoverage>) {
+        code.into_iter().for_each(|it| self.results.code.get_or_insert_default().add(it));
+    }
+
+    fn new(state: StateFile, head: Head, folder: Folder, results: Results) -> SweepRecorder {
+        let folder = Arc::new(folder);
+        SweepRecorder { state, head, folder, results, gaps: Vec::new(), saved: BTreeMap::new() }
+    }
+
+    /// All that the runs could reach in their world.
+    pub fn coverage(&self) -> CoverageGoals<'static> {
+        let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
+        let left_out = self.head.left_out.clone();
+        CoverageGoals { left_out, ..coverage(named.unwrap_or(Choice::default().kind())) }
+    }
+
+    /// Writes a file of the report.
+    pub fn put(&self, name: &str, contents: String) {
+        self.folder.note(self.folder.put(name, contents));
+    }
+
+    /// Records a finished run, with its record if it failed. Returns its replay command.
+    pub(super) fn add(
+        &mut self,
+        context: &Context,
+        mut swept: SeedResult,
+        record: Option<&RunRecord>,
+    ) -> &str {
+        if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
+            let saved = self.save(context, &mut swept, record);
+            self.folder.note(saved);
+        }
+        let logged = self.state.add(&swept);
+        self.folder.note(logged);
+        self.results.add(swept);
+        self.results.runs.last().map_or("", |run| &run.command)
+    }
+
+    /// Calls `visit` with each run as it was logged. Of two calls for one run, the later wins.
+    ///
+    /// # Errors
+    ///
+    /// If the state file cannot be read.
+    pub fn logged(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
+        self.state.read(visit)
+    }
+
+    /// Saves a failed run, and its scenario if that was generated.
+    fn save(
+        &mut self,
+        context: &Context,
+        swept: &mut SeedResult,
+        record: &RunRecord,
+    ) -> io::Result<()> {
+        let run = &mut swept.summary;
+        let is_generated = !swept.script.is_empty();
+        // The seed alone reproduces only its own scenario, as it is simulated by default.
+        let needs_file = is_generated
+            && (self.head.faults != show_duration(LONG.faults)
+                || !record.history.apps.is_empty()
+                || self.head.world != LOOP
+                || record.environment.is_some());
+        let alike = (run.scenario.clone(), run.failure().to_owned());
+        let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
+        let is_dropped =
+            record.scenario != NAME && *count >= SAVED_MAX && run.operations >= *fewest;
+        if is_dropped && !needs_file {
+            return Ok(());
+        }
+        (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
+        let name = self.folder.name(record);
+        if is_generated {
+            let script = header::of_run(&swept.script, record);
+            let file = self.folder.put(&format!("{name}.scenario"), script)?;
+            if needs_file {
+                run.command =
+                    context.command(&["replay", &shown(&file)], &record.world_arguments());
+            }
+        }
+        if is_dropped { Ok(()) } else { self.folder.keep(&name, record, run) }
+    }
+
+    /// Logs shrunk runs again, so that `detsim merge` sees their results.
+    pub(super) fn log_shrunk_runs(&mut self) {
+        let shrunk = self.results.runs.iter().filter(|run| run.small.is_some());
+        let mut shrunk = Vec::from_iter(shrunk);
+        let mut again = Vec::new();
+        if shrunk.is_empty() {
+            return;
+        }
+        let read = self.state.read(|run| {
+            if let Some(index) = shrunk.iter().position(|it| it.key() == run.summary.key()) {
+                again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
+            }
+        });
+        self.folder.note_other(read);
+        let logged = again.iter().try_for_each(|run| self.state.add(run));
+        self.folder.note(logged);
+    }
+
+    /// Marks the sweep as complete.
+    pub(super) fn finish(&mut self) {
+        let logged = self.state.finish();
+        self.folder.note(logged);
+    }
+
+    /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
+    pub fn write_reports(&self, title: &str, page: &str) -> String {
+        let coverage = self.coverage();
+        let mut json = report::json(&self.results, &coverage);
+        // The verdicts of the runs do not show that others are missing.
+        json["interrupted"] = interrupt::is_requested().into();
+        json["gaps"] = self.gaps.clone().into();
+        let json = json.to_string();
+        self.put(page, report::page(title, &self.results, &coverage));
+        self.put("sweep.json", json.clone());
+        if let Some(lines) = &self.results.code {
+            let saved = serde_json::to_string(lines).expect("coverage is plain data");
+            self.put(PROFILE, profile(lines));
+            self.put(code::NAME, saved);
+        }
+        json
+    }
+
+    /// Judges the runs and writes the reports. A sweep that lacks shards has not succeeded.
+    pub fn conclude(mut self, campaign: &Campaign) -> Swept {
+        let test = |scenario: &str| self.head.test(scenario);
+        let mut code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
+        let mut title = "detsim sweep".to_owned();
+        if interrupt::is_requested() {
+            title += ", interrupted";
+        }
+        let mut incomplete = None;
+        if !self.gaps.is_empty() {
+            let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
+            title = format!("{title}, {explanation}");
+            code = if code == 0 { Verdict::Harness.exit_code() } else { code };
+            incomplete = Some(own_case("merge", Verdict::Harness, explanation));
+        }
+        let json = self.write_reports(&title, "index.html");
+        let goals = self.coverage();
+        Swept { results: self.results, goals, incomplete, json, conclusion: campaign.finish(code) }
+    }
+}

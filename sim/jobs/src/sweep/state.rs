@@ -1,0 +1,431 @@
+//! A sweep's state file, in JSON lines: a header with the options, then one line appended per
+//! finished seed. It can be resumed, even after a crash in mid-line. If a seed has two lines, the
+//! later wins. A final line marks the sweep as complete.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use detsim::disk::digest;
+use detsim::run::planned_seed;
+use detsim_campaign::demands::Demands;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::shard::Shard;
+use detsim_campaign::worlds::{LOOP, test_name};
+use detsim_campaign::{Campaign, Usage, binary};
+use detsim_record::Environment;
+use detsim_reports::sweep::results::{Results, SeedResult};
+use serde::{Deserialize, Serialize};
+
+use super::Suite;
+
+/// The file's name in the sweep's folder.
+pub const NAME: &str = "sweep.jsonl";
+/// The file format version.
+const FORMAT: u32 = 2;
+/// The last line of a sweep that was neither interrupted nor killed.
+const FINISHED: &str = "{\"finished\":true}\n";
+
+/// The header: everything that determines what a seed does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    format: u32,
+    /// Digest of the binary; another build may generate and find different things.
+    binary: String,
+    /// Simulated time with faults.
+    pub faults: String,
+    /// Share of seeds that run twice.
+    pub check_determinism: String,
+    /// The known defects that are not worked around.
+    reproduce: Option<String>,
+    /// The known defects that are accepted.
+    accept: Option<String>,
+    /// What is demanded of the runs, also after a merge. It changes none of them.
+    pub demands: Demands,
+    /// `world` and `environment` of the scenarios that have others.
+    own_worlds: BTreeMap<String, (String, Option<Environment>)>,
+    /// The shard of the seeds.
+    shard: Shard,
+    /// As `Choice::label`.
+    pub world: String,
+    /// The real servers and their world, if any.
+    pub environment: Option<Environment>,
+    /// As `Swarm::left_out`, for generated scenarios with real servers.
+    pub left_out: Vec<String>,
+    /// By name: a digest of the scenario's text, and the seed that it names.
+    scenarios: BTreeMap<String, (u64, Option<u64>)>,
+}
+
+impl Head {
+    /// A header for this binary, and no scenario yet.
+    pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
+        Head {
+            format: FORMAT,
+            binary: binary::digest().to_owned(),
+            faults,
+            check_determinism,
+            shard,
+            world: LOOP.to_owned(),
+            ..Head::default()
+        }
+    }
+
+    /// Sets the scenarios and their world.
+    pub fn of(mut self, suite: &Suite) -> Head {
+        self.demands = suite.demands.clone();
+        self.accept = suite.choice.criteria.accepted_defects();
+        for scenario in &suite.scenarios {
+            let own = suite.choice.of(&scenario.name);
+            if own.environment() != suite.choice.environment() {
+                let world = (own.label(), own.environment().cloned());
+                self.own_worlds.insert(scenario.name.clone(), world);
+                self.accept = self.accept.or(own.criteria.accepted_defects());
+            }
+            let text = digest(scenario.text().as_bytes());
+            self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
+        }
+        self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
+        if suite.generates && !suite.choice.servers().is_empty() {
+            self.left_out = suite.swarm.left_out();
+        }
+        self.reproduce.clone_from(&suite.swarm.reproduce);
+        Head {
+            world: suite.choice.label(),
+            environment: suite.choice.environment().cloned(),
+            ..self
+        }
+    }
+
+    /// As `Choice::test`.
+    pub fn test(&self, scenario: &str) -> String {
+        test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
+    }
+
+    fn environment_of(&self, scenario: &str) -> Option<&Environment> {
+        self.own_worlds.get(scenario).map_or(&self.environment, |(_, own)| own).as_ref()
+    }
+
+    /// Whether a scenario names its seed, which is then not one of the sweep's.
+    pub fn has_own_seed(&self, scenario: &str) -> bool {
+        self.scenarios.get(scenario).is_some_and(|(_, seed)| seed.is_some())
+    }
+
+    /// Describes the first incompatibility, if any.
+    fn difference(&self, now: &Head) -> Option<String> {
+        if self.format != now.format || self.binary != now.binary {
+            return Some("it was started by another build of this program".to_owned());
+        }
+        let mut names = self.scenarios.keys().chain(now.scenarios.keys());
+        if let Some(name) = names.find(|it| self.scenarios.get(*it) != now.scenarios.get(*it)) {
+            return Some(format!("the scenario {name} was added, removed or changed"));
+        }
+        let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());
+        let accepted = |head: &Head| head.accept.clone().unwrap_or_else(|| "unset".to_owned());
+        let moved = |name: &String| match (self.test(name), now.test(name)) {
+            (then, now) if then != now => Some(format!("it ran {then}, not {now}")),
+            _ => now.environment_of(name)?.change_since(self.environment_of(name)?),
+        };
+        let options = [
+            ("--reproduce", &reproduced(self), &reproduced(now)),
+            ("the world of", &self.world, &now.world),
+            ("--accept", &accepted(self), &accepted(now)),
+            ("--faults", &self.faults, &now.faults),
+            ("--check-determinism", &self.check_determinism, &now.check_determinism),
+        ];
+        let other = options.into_iter().find(|(_, then, now)| then != now);
+        other
+            .map(|(option, then, now)| format!("it was started with {option} {then}, not {now}"))
+            .or_else(|| now.environment.as_ref()?.change_since(self.environment.as_ref()?))
+            .or_else(|| self.scenarios.keys().find_map(moved))
+    }
+}
+
+/// The state file, open for appending.
+#[derive(Debug)]
+pub struct StateFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl StateFile {
+    /// Creates a new state file.
+    pub(crate) fn begin(folder: &Folder, head: &Head) -> Result<StateFile, Usage> {
+        let path = folder.path().join(NAME);
+        let begin = || {
+            folder.put(NAME, line(head)?)?;
+            OpenOptions::new().append(true).open(&path)
+        };
+        let file = begin().map_err(|error: io::Error| broken(&path, &error))?;
+        Ok(StateFile { file, path })
+    }
+
+    /// Reopens a compatible sweep's file and returns its finished seeds.
+    pub(crate) fn resume(folder: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
+        let path = folder.join(NAME);
+        let mut done = Distinct::default();
+        let Done { head: then, lines, .. } = read(&path, |run| done.add(run))
+            .map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
+        let other = format!("it was started as shard {}, not {}", then.shard, head.shard);
+        let other = (then.shard != head.shard).then_some(other);
+        if let Some(difference) = then.difference(head).or(other) {
+            let path = shown(&path);
+            return Err(Usage(format!("{path} cannot be resumed: {difference}")));
+        }
+        let open = || {
+            let file = OpenOptions::new().append(true).open(&path)?;
+            file.set_len(lines.end)?;
+            Ok(file)
+        };
+        let file = open().map_err(|error: io::Error| broken(&path, &error))?;
+        Ok((StateFile { file, path }, done.sorted()))
+    }
+
+    /// Creates a state file from several compatible sweeps. Also returns their results, and
+    /// descriptions of missing or unfinished shards.
+    pub(crate) fn merge(
+        folders: &[PathBuf],
+        into: &Folder,
+    ) -> Result<(StateFile, Head, Results, Vec<String>), Usage> {
+        let mut parts = Vec::new();
+        let mut gaps = Vec::new();
+        let mut head: Option<Head> = None;
+        let mut runs = Distinct::default();
+        let mut logs = Vec::new();
+        for folder in folders {
+            let path = folder.join(NAME);
+            if !path.is_file() {
+                let what = format!("{} is not a sweep folder: it has no {NAME}", shown(folder));
+                return Err(Usage(what));
+            }
+            let done = read(&path, |run| runs.add(run))?;
+            parts.push(done.head.shard);
+            // A night has more to do after its sweep.
+            let is_finished = done.is_finished && !folder.join(Campaign::UNFINISHED).exists();
+            gaps.extend((!is_finished).then(|| format!("{} was cut short", shown(folder))));
+            let first = head.get_or_insert_with(|| done.head.clone());
+            if let Some(difference) = done.head.difference(first) {
+                let path = shown(&path);
+                return Err(Usage(format!(
+                    "{path} is incompatible with the first sweep: {difference}"
+                )));
+            }
+            first.demands.add(done.head.demands);
+            logs.push((path, done.lines));
+        }
+        let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
+        let head = Head { shard: Shard::ALL, ..head };
+        let mut state = StateFile::begin(into, &head)?;
+        for (path, lines) in logs {
+            state.append(&path, lines).map_err(|error| broken(&state.path, &error))?;
+        }
+        gaps.extend(Shard::missing(&parts).iter().map(|part| format!("shard {part} is missing")));
+        if gaps.is_empty() {
+            state.finish().map_err(|error| broken(&state.path, &error))?;
+        }
+        Ok((state, head, runs.sorted(), gaps))
+    }
+
+    /// Appends these bytes of another state file.
+    fn append(&mut self, path: &Path, bytes: Range<u64>) -> io::Result<()> {
+        let mut other = File::open(path)?;
+        other.seek(SeekFrom::Start(bytes.start))?;
+        io::copy(&mut other.take(bytes.end - bytes.start), &mut self.file).map(drop)
+    }
+
+    /// Calls `visit` with each line's run, in the order of the lines.
+    pub(crate) fn read(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
+        read(&self.path, visit).map(drop)
+    }
+
+    /// Marks the sweep as complete: all seeds are done, or the budget is spent.
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
+        self.file.write_all(FINISHED.as_bytes())
+    }
+
+    /// Appends a finished seed.
+    pub(crate) fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
+        self.file.write_all(line(swept)?.as_bytes())
+    }
+}
+
+/// The runs of lines, each once.
+#[derive(Default)]
+struct Distinct {
+    results: Results,
+    /// By scenario, then by seed: where the run is in the results.
+    indexes: BTreeMap<String, BTreeMap<u64, usize>>,
+}
+
+impl Distinct {
+    /// Two lines of one run differ only in their summaries.
+    fn add(&mut self, run: SeedResult) {
+        let indexes = self.indexes.entry(run.summary.scenario.clone()).or_default();
+        match indexes.entry(run.summary.seed) {
+            Entry::Occupied(index) => self.results.runs[*index.get()] = run.summary,
+            Entry::Vacant(index) => {
+                index.insert(self.results.runs.len());
+                self.results.add(run);
+            }
+        }
+    }
+
+    fn sorted(mut self) -> Results {
+        self.results.sort();
+        self.results
+    }
+}
+
+/// A state file, apart from its runs.
+struct Done {
+    head: Head,
+    /// The bytes of the complete seed lines.
+    lines: Range<u64>,
+    is_finished: bool,
+}
+
+/// Reads one line at a time, because a core-hour fills 350 MB.
+fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
+    let mut file = BufReader::new(File::open(path).map_err(|error| broken(path, &error))?);
+    let mut next = || {
+        let mut line = Vec::new();
+        file.read_until(b'\n', &mut line).map_err(|error| broken(path, &error))?;
+        Ok(if line.ends_with(b"\n") { line } else { Vec::new() })
+    };
+    let first = next()?;
+    let head = serde_json::from_slice(&first)
+        .map_err(|error| Usage(format!("{} is not a sweep log: {error}", shown(path))))?;
+    let mut lines = first.len() as u64..first.len() as u64;
+    loop {
+        let line = next()?;
+        // Nothing after a torn line can be trusted.
+        let Ok(swept) = serde_json::from_slice(&line) else {
+            return Ok(Done { head, lines, is_finished: line == FINISHED.as_bytes() });
+        };
+        visit(swept);
+        lines.end += line.len() as u64;
+    }
+}
+
+fn line(of: &impl Serialize) -> io::Result<String> {
+    Ok(serde_json::to_string(of)? + "\n")
+}
+
+fn broken(path: &Path, error: &io::Error) -> Usage {
+    Usage(format!("{}: {error}", shown(path)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::swept;
+    use super::*;
+
+    fn head() -> Head {
+        Head::new("60s".to_owned(), "0%".to_owned(), Shard::ALL)
+    }
+
+    /// A temporary folder for one test.
+    fn folder(name: &str) -> PathBuf {
+        let process = std::process::id();
+        let folder = std::env::temp_dir().join(format!("detsim-sweep-{process}-{name}"));
+        let _ = std::fs::remove_dir_all(&folder);
+        folder
+    }
+
+    fn begin(folder: &Path) -> StateFile {
+        let folder = Folder::open(Some(folder), "sweep").unwrap();
+        StateFile::begin(&folder, &head()).unwrap()
+    }
+
+    #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
+    fn a_sweep_resumes_after_its_last_complete_line() {
+        let folder = folder("torn");
+        let mut state = begin(&folder);
+        let done = [swept(1), swept(2)];
+        for swept in &done {
+            state.add(swept).unwrap();
+        }
+        let path = state.path.clone();
+        let whole = std::fs::read(&path).unwrap();
+        let mut torn = whole.clone();
+        torn.extend_from_slice(b"{\"seed\":3,\"scen");
+        std::fs::write(&path, torn).unwrap();
+        let (mut state, found) = StateFile::resume(&folder, &head()).unwrap();
+        assert_eq!(found, Results::from_iter(done));
+        assert_eq!(std::fs::read(&path).unwrap(), whole);
+        let third = swept(3);
+        state.add(&third).unwrap();
+        let (_, found) = StateFile::resume(&folder, &head()).unwrap();
+        assert_eq!(found.runs.last(), Some(&third.summary));
+        std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
+    fn shards_are_merged_and_each_seed_counts_once() {
+        let one = folder("one");
+        let other = folder("other");
+        let all = folder("all");
+        let done = [swept(1), swept(2), swept(3)];
+        for (folder, part) in [(&one, &done[1..]), (&other, &done[..2])] {
+            let mut state = begin(folder);
+            part.iter().for_each(|swept| state.add(swept).unwrap());
+            state.finish().unwrap();
+        }
+        let into = Folder::open(Some(&all), "sweep").unwrap();
+        let (_, _, merged, missing) =
+            StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
+        assert_eq!((&merged, missing), (&Results::from_iter(done), Vec::new()));
+        assert_eq!(StateFile::resume(&all, &head()).unwrap().1, merged);
+        let strange = folder("strange");
+        let head = Head { faults: "1s".to_owned(), ..head() };
+        StateFile::begin(&Folder::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
+        let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).unwrap_err().0;
+        assert!(refusal.ends_with("it was started with --faults 1s, not 60s"), "{refusal}");
+        for folder in [one, other, all, strange] {
+            std::fs::remove_dir_all(&folder).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_resumed_sweep_is_unfinished_and_its_later_lines_win() {
+        let folder = folder("later");
+        let mut state = begin(&folder);
+        let mut run = swept(1);
+        state.add(&run).and_then(|()| state.finish()).unwrap();
+        assert!(read(&state.path, drop).unwrap().is_finished);
+        run.summary.explanation = "later".to_owned();
+        StateFile::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
+        assert!(!read(&state.path, drop).unwrap().is_finished);
+        assert_eq!(StateFile::resume(&folder, &head()).unwrap().1, Results::from_iter([run]));
+        std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn sweeps_of_different_binaries_do_not_mix() {
+        let with = |sha256: &str| {
+            let story = ["World: sandbox".to_owned(), format!("Server: etcd 3.5.0 {sha256}")];
+            Head { environment: detsim_campaign::header::read(&story).unwrap(), ..head() }
+        };
+        assert_eq!(with("sha256=aa").difference(&with("sha256=aa")), None);
+        let difference = with("sha256=aa").difference(&with("sha256=bb"));
+        assert_eq!(difference.unwrap(), "the SHA-256 of etcd 3.5.0 was aa, and is bb");
+    }
+
+    #[test]
+    fn another_build_or_other_options_are_refused() {
+        let folder = folder("refused");
+        let refusal = |head: &Head| StateFile::resume(&folder, head).unwrap_err().0;
+        assert!(refusal(&head()).contains("sweep.jsonl"));
+        begin(&folder);
+        let other = Head { binary: "0".to_owned(), ..head() };
+        assert!(refusal(&other).ends_with("it was started by another build of this program"));
+        let other = Head { faults: "10s".to_owned(), ..head() };
+        assert!(refusal(&other).ends_with("it was started with --faults 60s, not 10s"));
+        std::fs::remove_dir_all(&folder).unwrap();
+    }
+}

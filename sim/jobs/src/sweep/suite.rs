@@ -1,0 +1,177 @@
+//! Selects a sweep's or nightly run's scenarios (generated, the user's, or both) and their worlds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use detsim::run::planned_seed;
+use detsim::swarm::{Drawn, Swarm};
+use detsim_campaign::demands::Demands;
+use detsim_campaign::job::{Job, baseline, draw_with};
+use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::paths::tidy_path;
+use detsim_campaign::workers::lock;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, Usage};
+use detsim_record::{Policy, Verdict};
+
+use super::base::Base;
+use super::code::Meter;
+use super::{NAME, Options};
+
+/// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
+/// take no time, so a night of them would fill the disk.
+const SKIPS_MAX: u32 = 1_000;
+
+/// The scenarios and their world.
+pub struct Suite {
+    /// Whether each seed generates a scenario.
+    pub generates: bool,
+    /// The other scenarios, sorted by name.
+    pub scenarios: Vec<Loaded>,
+    /// The world.
+    pub choice: Choice,
+    /// What generates scenarios for it.
+    pub swarm: Swarm,
+    /// What is demanded of the runs.
+    pub demands: Demands,
+    /// The line coverage of the server, if that is measured.
+    pub(super) meter: Option<Meter>,
+    /// The server without its patch, if that is given.
+    pub(super) base: Option<Base>,
+    /// What generates scenarios around each of the named profiles, in that profile's world.
+    swarms: BTreeMap<String, Swarm>,
+    /// How often each scenario was skipped; `None` once it has run.
+    skips: Mutex<BTreeMap<String, Option<u32>>>,
+}
+
+impl Suite {
+    /// Loads what the options name.
+    ///
+    /// # Errors
+    ///
+    /// If a scenario cannot be read, or the options do not fit the world.
+    pub fn new(context: &Context, options: &Options) -> Result<Suite, Usage> {
+        let named: Vec<String> =
+            options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();
+        let of_apps = options.apps.profile(context.registry)?;
+        let generates = options.scenarios.is_empty() && of_apps.is_none()
+            || named.len() < options.scenarios.len();
+        let mut scenarios =
+            if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
+        scenarios.extend(of_apps);
+        // A failure's name must not depend on how its file's path was typed.
+        scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
+        scenarios.sort_by(|one, other| one.name.cmp(&other.name));
+        scenarios.dedup_by(|one, other| one.name == other.name);
+        let demands = Demands::on(&context.criteria, &scenarios, &named)?;
+        let choice = context.choose_each(&scenarios, generates)?;
+        let swarm_of = |choice: &Choice| {
+            let swarm = choice.swarm()?;
+            let reproduce = options.reproduce.clone();
+            Ok::<_, Usage>(Swarm {
+                faults: options.faults.unwrap_or(swarm.faults),
+                reproduce,
+                ..swarm
+            })
+        };
+        let swarm = swarm_of(&choice)?;
+        let mut swarms = BTreeMap::new();
+        for profile in scenarios.iter().filter(|it| it.is_profile()) {
+            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
+        }
+        let failures = Vec::from_iter(
+            scenarios
+                .iter()
+                .filter_map(|it| try_without_faults(context, it, &choice, swarms.get(&it.name)?)),
+        );
+        scenarios.extend(failures);
+        if let Some(names) = &options.reproduce {
+            require_known(names, &choice, generates || !swarms.is_empty())?;
+        }
+        let own = scenarios.iter().filter_map(|it| match &it.form {
+            Form::Profile(profile) => Some(&**profile),
+            _ => None,
+        });
+        let profiles = own.chain(generates.then(|| swarm.scale.profiles()).into_iter().flatten());
+        let entered = Vec::from_iter(profiles.filter_map(|it| it.subject.enters.as_deref()));
+        let meter = Meter::new(&options.code, &choice, &entered)?;
+        let base = options
+            .code
+            .base
+            .as_ref()
+            .map(|it| Base::new(context, it, &choice, swarm.accept.as_deref()))
+            .transpose()?;
+        let skips = Mutex::default();
+        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, base, swarms, skips })
+    }
+
+    /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
+    pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
+        let swarm = self.swarms.get(&scenario.name).unwrap_or(&self.swarm);
+        draw_with(swarm, &self.choice, scenario, seed)
+    }
+
+    /// The runs of the scenarios that name their seed.
+    pub fn fixed(&self) -> impl Iterator<Item = Job<'_>> + Send {
+        let scenarios = self.scenarios.iter();
+        scenarios
+            .filter_map(|scenario| Some(Job { scenario, seed: planned_seed(&scenario.script)? }))
+    }
+
+    /// The runs of the other scenarios with a seed, unless they are known to be skipped.
+    pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
+        let skips = lock(&self.skips);
+        let may_run = |name: &str| skips.get(name).copied().flatten().unwrap_or(0) < SKIPS_MAX;
+        let is_open = |scenario: &&Loaded| {
+            planned_seed(&scenario.script).is_none() && may_run(&scenario.name)
+        };
+        self.scenarios.iter().filter(is_open).map(|scenario| Job { scenario, seed }).collect()
+    }
+
+    /// Notes a run's verdict. A seed draws options and flags, so one skip seldom speaks for all.
+    pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
+        let world = self.choice.of(&scenario.name).kind();
+        let mut skips = lock(&self.skips);
+        let count = skips.entry(scenario.name.clone()).or_insert(Some(0));
+        *count = count.filter(|_| verdict == Verdict::Skipped).map(|count| {
+            let is_certain = scenario.template().is_none()
+                && scenario.needs().into_iter().any(|need| !world.has(need));
+            if is_certain { SKIPS_MAX } else { count + 1 }
+        });
+    }
+}
+
+/// Says what a profile's applications do without faults. If they fail even then, returns that
+/// scenario, so that it is reported like any other.
+fn try_without_faults(
+    context: &Context,
+    scenario: &Loaded,
+    choice: &Choice,
+    swarm: &Swarm,
+) -> Option<Loaded> {
+    let baseline = baseline(swarm, choice, scenario)?;
+    context.monitor.note(&format!("{}: without faults, {baseline}", scenario.name));
+    Some(Loaded {
+        name: format!("{} without faults", scenario.name),
+        ..scenario.drawn(baseline.failure.clone()?)
+    })
+}
+
+/// Fails unless `--reproduce` can have an effect with each of its names.
+fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
+    let releases: Vec<_> = choice.servers().iter().filter_map(|it| it.release).collect();
+    let defects = detsim::defects::of_releases(&releases).into_iter();
+    let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
+    let unknown = names.split(',').find(|name| *name != Policy::ALL && !known.contains(name));
+    let what = match unknown {
+        _ if !generates => {
+            "this flag applies only to generated scenarios; in a scenario file, use `option \
+             reproduce=`"
+                .into()
+        }
+        _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),
+        Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
+        None => return Ok(()),
+    };
+    Err(Usage(format!("--reproduce: {what}")))
+}

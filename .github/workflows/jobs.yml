@@ -59,7 +59,7 @@ jobs:
           key: etcd-${{ matrix.job }}-${{ hashFiles('sim/servers/src/obtain.sh') }}
       - name: Allow the user namespaces in which tests confine real servers
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/full --no-record "$JOB"
+      - run: .ci/full "$JOB"
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -20,7 +20,6 @@ JOB is a name from the list, or one of these:
   all           every job, which takes hours
 
   --parallel    runs simulations at a low priority, beside the jobs with real servers
-  --no-record   leaves .ci/results.jsonl as it is
   --names       runs nothing, and prints the jobs' names as JSON, for a workflow's matrix
 
 The exit code is 0 if all passed, 1 if one failed or could not run here, and 2 for bad input.";
@@ -32,13 +31,11 @@ The exit code is 0 if all passed, 1 if one failed or could not run here, and 2 f
 /// If an argument is unknown, or the table or the results cannot be read.
 pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
     let mut is_parallel = false;
-    let mut is_recorded = true;
     let mut is_only_named = false;
     let mut words = Vec::new();
     for argument in arguments {
         match *argument {
             "--parallel" => is_parallel = true,
-            "--no-record" => is_recorded = false,
             "--names" => is_only_named = true,
             "--help" | "-h" => {
                 println!("{USAGE}");
@@ -62,7 +59,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
         return Ok(true);
     }
     let (background, foreground) = jobs.into_iter().partition(|job| is_parallel && !job.realtime);
-    run_jobs(root, &table.prelude, foreground, background, is_recorded)
+    run_jobs(root, &table.prelude, foreground, background)
 }
 
 /// The jobs that these words name, in the order of the table.
@@ -115,7 +112,6 @@ fn run_jobs(
     prelude: &str,
     foreground: Vec<&Job>,
     background: Vec<&Job>,
-    is_recorded: bool,
 ) -> Result<bool, String> {
     let program = std::env::current_exe().expect("a process may know its own file");
     let built = program.parent().expect("a file is in a folder");
@@ -124,9 +120,7 @@ fn run_jobs(
         let mut ended = Vec::new();
         for job in jobs {
             let result = runner.run(job).map_err(|error| format!("{}: {error}", job.name))?;
-            if is_recorded {
-                results::record(root, &result)?;
-            }
+            results::record(root, &result)?;
             ended.push(result);
         }
         Ok::<_, String>((ended, runner.test_results))

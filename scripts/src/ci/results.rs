@@ -1,4 +1,5 @@
-//! The last result of each job, which `.ci/results.jsonl` keeps with one line for each.
+//! The last result of each job, which `.ci/results.jsonl` keeps with one line for each. Git
+//! ignores that file, because it describes one checkout on one machine.
 
 use std::fs::File;
 use std::io::ErrorKind;

@@ -67,7 +67,6 @@ fn only_a_job_that_ran_and_passed_is_green() {
 #[test]
 fn a_result_is_stale_once_any_other_file_has_changed() {
     let repository = Repository::new("stale");
-    assert_eq!(run(&repository.0, &["--no-record", "quick"]), Ok(true));
     assert!(repository.is_stale("good"));
     assert_eq!(run(&repository.0, &["quick"]), Ok(true));
     repository.commit();

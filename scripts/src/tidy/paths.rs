@@ -19,6 +19,7 @@ const FINDINGS: &str = "findings/";
 const FOREIGN: &[&str] = &[
     // What our programs write.
     "reports/out",
+    ".ci/results.jsonl",
     "member/snap",
     "member/wal",
     "detsim/tick",

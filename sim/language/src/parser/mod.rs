@@ -13,7 +13,7 @@ use crate::ast::{Action, Line, Repeat, Request, Script, Statement, Target};
 use crate::capability::Capability;
 use crate::error::{Problem, SyntaxError};
 use crate::statements::script::STATEMENT;
-use crate::statements::{find_form, forms};
+use crate::statements::{examples, find_form, forms};
 use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Vocabulary, invalid};
 
 /// The state of a script that no single statement needs.
@@ -46,6 +46,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
             Ok(line) => script.lines.push(line),
             Err(failure) => {
                 let (column, problem) = reader.parser.explain(failure);
+                let (column, problem) = missing_hyphen(line, column).unwrap_or((column, problem));
                 errors.push(SyntaxError { file: file.to_owned(), line: number, column, problem });
             }
         }
@@ -61,6 +62,23 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         errors.push(SyntaxError { file: file.to_owned(), line, column: 1, problem });
     }
     if errors.is_empty() { Ok(script) } else { Err(errors) }
+}
+
+/// The mistake in a line that fails at this column, if two words up to there are one word of the
+/// language. Other tools write `member remove` where a scenario has `member-remove`.
+fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
+    let words = Vec::from_iter(line.split(' '));
+    let mut start = 1;
+    for pair in words.windows(2) {
+        let joined = pair.join("-");
+        let is_known = examples().any(|example| example.text.split(' ').any(|it| it == joined));
+        if is_known && start <= column {
+            let what = format!("`{}` is written as one word: `{joined}`", pair.join(" "));
+            return Some((start, Problem::Invalid(what)));
+        }
+        start += pair[0].chars().count() as u32 + 1;
+    }
+    None
 }
 
 /// The variables for the addresses of all applications in a script's text.

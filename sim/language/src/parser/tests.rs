@@ -262,6 +262,16 @@ fn misspelt_list_items_and_findings_get_suggestions() {
 }
 
 #[test]
+fn two_words_that_are_one_are_named() {
+    refused(
+        "member remove n3",
+        "test:2:1: `member remove` is written as one word: `member-remove`",
+    );
+    refused("expect no leader", "test:2:8: `no leader` is written as one word: `no-leader`");
+    refused("at 1s power loss n1", "test:2:7: `power loss` is written as one word: `power-loss`");
+}
+
+#[test]
 fn foreign_keywords_and_dashed_flags_get_suggestions() {
     refused("sleep 5s", "test:2:1: expected a statement, found `sleep`; did you mean `wait 2s`?");
     refused(

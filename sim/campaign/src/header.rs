@@ -1,12 +1,13 @@
 //! Reads and writes the header comments in which a plan (a replayable run) names its world and
 //! server binaries. Plans of the default `loop` world name neither. A run with sandboxed
-//! applications also sums up the files that they have read. The last line names detsim itself.
+//! applications also sums up the files that they have read. The last line names detsim itself. One
+//! more comment ends the file, so that a plan which was cut short is not taken for a shorter one.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
 //! # Files read: 12 sha256=9f86d081884c7d65
-//! # Recorded by detsim 0.1.0 format=1 simulation=3 commit=0123456789ab
+//! # Recorded by detsim 0.3.0 format=2 simulation=3 commit=0123456789ab
 //! ```
 
 use detsim::language::Script;
@@ -16,6 +17,9 @@ const WORLD: &str = "World: ";
 const SERVER: &str = "Server: ";
 const FILES: &str = "Files read: ";
 const RECORDER: &str = "Recorded by ";
+const END: &str = "# End of file.";
+/// The first format whose plans have that line.
+const FORMAT_WITH_END: u32 = 2;
 
 /// Whether the text of a comment is one of these.
 pub(crate) fn is_own(comment: &str) -> bool {
@@ -37,6 +41,27 @@ pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
     comments.map(str::trim).find_map(build_in).map(str::parse).transpose()
 }
 
+/// Fails if a text that this detsim has recorded was cut short. Its checks come last, so what is
+/// left of it would pass.
+pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
+    if marks_its_end(recorder) && !plan.lines().any(|line| line.trim() == END) {
+        return Err(format!(
+            "the file was cut short: it lacks the line `{END}`, with which detsim ends every plan. \
+             Get a complete copy. If you have shortened it on purpose, add that line"
+        ));
+    }
+    if !marks_its_end(recorder) && !plan.ends_with('\n') {
+        let what = "the file was cut short: it ends within a line. Get a complete copy";
+        return Err(format!("{what}. If you have edited it, end it with a line break"));
+    }
+    Ok(())
+}
+
+/// Whether it can be seen that a plan of this detsim is complete.
+pub(crate) fn marks_its_end(recorder: &Build) -> bool {
+    recorder.format >= FORMAT_WITH_END
+}
+
 /// A script's text with the comments of this environment, and of no other, at the end of its story.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
     with_comments(script, environment.into_iter().flat_map(comments))
@@ -51,7 +76,10 @@ pub(crate) fn files(story: &[String]) -> Option<&str> {
 pub fn of_run(script: &str, run: &RunRecord) -> String {
     let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
-    with_comments(script, run.environment.iter().flat_map(comments).chain(files).chain(recorder))
+    let header = run.environment.iter().flat_map(comments).chain(files).chain(recorder);
+    let mut text = with_comments(script, header);
+    text.extend(run.recorded_by.as_ref().is_some_and(marks_its_end).then(|| format!("{END}\n")));
+    text
 }
 
 fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
@@ -59,7 +87,7 @@ fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String
     let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
     let mut text: String = story.filter(|line| !is_own(line[1..].trim_start())).collect();
     text.extend(comments.map(|comment| format!("# {comment}\n")));
-    text.extend(lines);
+    text.extend(lines.filter(|line| line.trim() != END));
     text
 }
 

@@ -245,7 +245,10 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
              ({then}); a bundle can carry the files"
         )
     });
-    choice.replacement.iter().cloned().chain(changed).collect()
+    let may_be_cut = scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
+    let cut = "this plan has no `check` line, and is too old to show whether it was cut short";
+    let cut = (may_be_cut && record.policy.checkers.is_empty()).then(|| cut.to_owned());
+    choice.replacement.iter().cloned().chain(changed).chain(cut).collect()
 }
 
 fn judged(

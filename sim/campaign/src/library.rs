@@ -362,6 +362,10 @@ pub(crate) fn load(
     text: &str,
     registry: Registry,
 ) -> Result<Loaded, Usage> {
+    // This comes first, because a line that was cut may not parse.
+    if let Ok(Some(recorder)) = header::recorded_by(text) {
+        header::require_complete(text, &recorder).map_err(|why| Usage(format!("{file}: {why}")))?;
+    }
     let (loaded, samples) = parse(name, file, text, registry)?;
     for script in &samples {
         if !loaded.is_profile() {

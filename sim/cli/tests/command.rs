@@ -119,6 +119,25 @@ fn exits_quietly_on_a_broken_pipe() {
 }
 
 #[test]
+fn a_plan_that_was_cut_short_is_refused() {
+    let workdir = Workdir::new("cut");
+    workdir.write("it", "cluster n1\nstart all\nput k v\nget k; expect value=w\ncheck all\n");
+    workdir.check("run it --seed 1 --shrink 0s --out out", 7, &[]);
+    let plan = std::fs::read_to_string(workdir.0.join("out/it-1.plan")).unwrap();
+    for end in ["put k", "# The run stopped", "check all", "all\n# End", "of file"] {
+        workdir.write("cut.plan", &plan[..plan.rfind(end).expect(end)]);
+        for command in ["replay", "run", "shrink"] {
+            workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file was cut short"]);
+        }
+    }
+    let old = plan[..plan.find("# The run stopped").unwrap()].replace("format=2", "format=1");
+    workdir.write("old.plan", old.trim_end());
+    workdir.check("replay old.plan", 2, &["ends within a line"]);
+    workdir.write("old.plan", &old.replace("value=w", "value=v"));
+    workdir.check("replay old.plan --fail-on remarks", 6, &["whether it was cut short"]);
+}
+
+#[test]
 fn each_failed_run_gets_its_own_replayable_artifacts() {
     let workdir = Workdir::new("failed");
     std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\nget k; expect value=w\n")

@@ -22,7 +22,8 @@ pub struct Build {
 
 impl Build {
     /// The format of plans, records and nights. Raise it if older builds would misread them.
-    pub const FORMAT: u32 = 1;
+    /// Since format 2, a plan marks its end.
+    pub const FORMAT: u32 = 2;
 
     /// What a user must get to have this build: `detsim 0.1.0 at commit 0123456789ab`.
     pub fn source(&self) -> String {

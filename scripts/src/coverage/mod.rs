@@ -13,10 +13,10 @@ use std::sync::Mutex;
 /// What is measured: all of the server that runs in the loop world, but its configuration and API
 /// tables, and the data structures that have property tests of their own.
 const SCOPE: [&str; 5] = [
-    "server/src/member/",
-    "server/src/state/",
-    "server/src/driver/",
-    "server/src/storage/",
+    "server/core/src/member/",
+    "server/core/src/state/",
+    "server/core/src/driver/",
+    "server/core/src/storage/",
     "server/wire/src/",
 ];
 
@@ -210,13 +210,13 @@ mod tests {
             add(
                 &mut counts,
                 Path::new("/r"),
-                &format!("SF:/r/server/src/state/a.rs\n{lines}\nend_of_record\n"),
+                &format!("SF:/r/server/core/src/state/a.rs\n{lines}\nend_of_record\n"),
             );
         }
         let (summary, lines) =
             report(&counts, &|_| "fn one() {\n    a\n}\nfn two<T>() {}".to_owned());
         let last = lines.lines().last().unwrap();
-        assert_eq!(last, "!    0 server/src/state/a.rs:4 two: fn two<T>() {}");
+        assert_eq!(last, "!    0 server/core/src/state/a.rs:4 two: fn two<T>() {}");
         assert!(
             summary.contains(&format!("{:<22}{:>8}{:>8}{:>8}{:>8}", "all", 1, 1, 1, 0)),
             "{summary}"

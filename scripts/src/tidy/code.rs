@@ -74,8 +74,8 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "part",
         words: &["Server"],
-        within: &["server/src/member/"],
-        except: &["server/src/member/mod.rs", "server/src/member/server/"],
+        within: &["server/core/src/member/"],
+        except: &["server/core/src/member/mod.rs", "server/core/src/member/server/"],
         instead: "a part owns its state: take `Facts` and narrow borrows, and return an `Action`",
     },
     Ban {
@@ -157,7 +157,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "direction",
         words: &["mio", "rustix"],
-        within: &["config/", "server/src/", "server/tls/", "server/wire/"],
+        within: &["server/config/", "server/core/src/", "server/tls/", "server/wire/"],
         except: &[],
         instead: "only the shell and `detcd-os` make system calls: move the code there",
     },

@@ -9,7 +9,7 @@ use super::{Finding, Tree};
 /// Each source directory with its modules, lowest layer first.
 const LAYERS: &[(&str, &[&str])] = &[
     (
-        "server/src/",
+        "server/core/src/",
         &[
             "digest",
             "id",
@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "server/src/member/",
+        "server/core/src/member/",
         &[
             "identity",
             "shutdown",

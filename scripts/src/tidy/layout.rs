@@ -14,7 +14,6 @@ const EMPTY_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc"];
 
 const FOLDERS: &[&str] = &[
-    "config",
     "server",
     "sim",
     "scenarios",

@@ -49,7 +49,7 @@ fn a_job_selects_its_own_ignored_tests() {
 
 #[test]
 fn a_tidy_tree_has_no_findings() {
-    let tidy = "=== server/src/lib.rs\n//! A library.\n\n/// One.\npub fn one() -> u8 {\n    1\n}\n\
+    let tidy = "=== server/core/src/lib.rs\n//! A library.\n\n/// One.\npub fn one() -> u8 {\n    1\n}\n\
                 === README.md\n# Title\n\n```\n# no title\n```\n";
     assert_eq!(check(&tree(tidy)), []);
 }

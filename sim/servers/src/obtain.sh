@@ -51,7 +51,7 @@ module() {
 
 # patch_of MINOR: the patch version to build. It is pinned because a new etcd release would change
 # what an old commit is compared with, and a release's modules are not all published at once. detcd
-# reports these versions as its own (config/src/version.rs).
+# reports these versions as its own (server/config/src/version.rs).
 patch_of() {
     case $1 in
         3.5) echo 3.5.37 ;;

@@ -15,7 +15,7 @@ use detsim_record::words::counted;
 use detsim_record::words::seconds;
 use detsim_results::code::CodeCoverage;
 use detsim_results::nights::{
-    FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict,
+    FailureHistory, FailureStatus, GENERATED, INTERRUPTED, Night, failure_histories, verdict,
 };
 use detsim_results::tally::{HEADING, Tally, precautions};
 
@@ -164,7 +164,14 @@ impl<'a> Report<'a> {
         };
         let lines: Vec<String> = red.map(line).collect();
         let these = if lines.len() == 1 { "this line" } else { "these lines" };
-        let how = format!("Nights stay red until you add {these} to {} and commit it:", self.file);
+        let consequence = if self.tonight().gaps.iter().any(|gap| gap == INTERRUPTED) {
+            "Later nights will not know of this one unless you finish it with the same command. \
+             Then they stay"
+        } else {
+            "Nights stay"
+        };
+        let how =
+            format!("{consequence} red until you add {these} to {} and commit it:", self.file);
         (!lines.is_empty()).then_some((how, lines))
     }
 

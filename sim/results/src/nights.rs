@@ -13,6 +13,8 @@ use detsim_record::{Build, Environment, Verdict};
 
 /// The test that consists of generated scenarios in the loop world.
 pub const GENERATED: &str = "swarm";
+/// The gap of a night that a signal has ended.
+pub const INTERRUPTED: &str = "the night was interrupted, and is not archived";
 
 /// The results of one nightly run. A *test* is a scenario on a kind of server: `swarm`,
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.

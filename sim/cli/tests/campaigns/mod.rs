@@ -186,6 +186,17 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
 }
 
 #[test]
+fn an_interrupted_night_does_not_promise_that_later_nights_remember_its_failure() {
+    let workdir = workdir("interrupted-failure");
+    let has_runs = || read(&workdir, "out/sweep.jsonl").lines().count() > 3;
+    let child = spawn(&workdir, "nightly bad --budget 1h --shrink 0s -j1 --out out");
+    assert!(eventually(has_runs));
+    interrupt(&child);
+    let report = text(&child.wait_with_output().unwrap().stdout);
+    assert!(report.contains("unless you finish it") && !report.contains("Nights stay"), "{report}");
+}
+
+#[test]
 fn the_options_that_test_internals_are_listed_only_on_request() {
     let workdir = Workdir::new("options");
     let listed = |line| workdir.check(line, 0, &["client-timeout="]).lines().count();

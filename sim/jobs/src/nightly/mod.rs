@@ -383,7 +383,7 @@ impl End<'_> {
         if interrupt::is_requested() {
             // Its seeds stay fresh, for this command to resume or for the next night.
             let tonight = nights.last_mut().expect("it was just added");
-            tonight.gaps.push("the night was interrupted, and is not archived".to_owned());
+            tonight.gaps.push(nights::INTERRUPTED.to_owned());
         } else if let Some(archive) = &self.archive {
             let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);

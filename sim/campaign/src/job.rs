@@ -227,6 +227,14 @@ fn execute<T: Default>(
     }
     record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
     record.remarks.extend(remarks_on_setup(job.scenario, choice, &record));
+    let is_unmarked =
+        job.scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
+    if is_unmarked && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
+        record.verdict = Verdict::Undecided;
+        record.reason = "this plan has no `check` line, and is too old to show whether it was cut \
+                         short. If it is complete, add `check all`"
+            .to_owned();
+    }
     record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
@@ -245,10 +253,7 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
              ({then}); a bundle can carry the files"
         )
     });
-    let may_be_cut = scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
-    let cut = "this plan has no `check` line, and is too old to show whether it was cut short";
-    let cut = (may_be_cut && record.policy.checkers.is_empty()).then(|| cut.to_owned());
-    choice.replacement.iter().cloned().chain(changed).chain(cut).collect()
+    choice.replacement.iter().cloned().chain(changed).collect()
 }
 
 fn judged(

@@ -134,7 +134,7 @@ fn a_plan_that_was_cut_short_is_refused() {
     workdir.write("old.plan", old.trim_end());
     workdir.check("replay old.plan", 2, &["ends within a line"]);
     workdir.write("old.plan", &old.replace("value=w", "value=v"));
-    workdir.check("replay old.plan --fail-on remarks", 6, &["whether it was cut short"]);
+    workdir.check("replay old.plan", 6, &["whether it was cut short"]);
 }
 
 #[test]

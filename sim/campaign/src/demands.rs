@@ -32,6 +32,9 @@ pub struct Demands {
     fails_on_remarks: bool,
     /// The scenarios that need not test anything.
     excused: BTreeSet<String>,
+    /// The options that took effect while each run was judged, such as `--fail-on findings`.
+    #[serde(default)]
+    judged_with: BTreeSet<String>,
 }
 
 impl Demands {
@@ -53,6 +56,10 @@ impl Demands {
             is_strict: criteria.fails_on(CAVEATS),
             fails_on_remarks: criteria.fails_on(REMARKS),
             excused: criteria.accepted(UNTESTED).map(tidy_path).collect(),
+            judged_with: criteria
+                .of_one_run()
+                .map(|(flag, word)| format!("{flag} {word}"))
+                .collect(),
         })
     }
 
@@ -75,8 +82,24 @@ impl Demands {
         Ok(demands)
     }
 
+    /// Checks that the options of a later command can be added.
+    ///
+    /// # Errors
+    ///
+    /// If it would have judged a run differently. The records of passed runs are gone by then.
+    pub fn admit(&self, other: &Demands) -> Result<(), Usage> {
+        if let Some(option) = other.judged_with.difference(&self.judged_with).next() {
+            return Err(Usage(format!(
+                "the shards ran without `{option}`, which takes effect while a run is judged. Run \
+                 them again with it, or merge without it"
+            )));
+        }
+        Ok(())
+    }
+
     /// Adds the options of another command on the same runs.
     pub fn add(&mut self, other: Demands) {
+        self.judged_with.retain(|option| other.judged_with.contains(option));
         self.is_strict |= other.is_strict;
         self.fails_on_remarks |= other.fails_on_remarks;
         self.excused.extend(other.excused);

@@ -24,7 +24,8 @@ pub enum Merged {
 ///
 /// # Errors
 ///
-/// If a folder holds no sweep, or the sweeps do not belong together.
+/// If a folder holds no sweep, the sweeps do not belong together, or the criteria would have
+/// judged their runs differently.
 pub fn merge(
     context: &Context,
     folders: &[PathBuf],
@@ -36,7 +37,9 @@ pub fn merge(
     let folder = Folder::open(context.out.as_deref(), "sweep")?;
     let mut recorder = sweep::SweepRecorder::merged(folders, folder)?;
     let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
-    recorder.head.demands.add(Demands::new(&context.criteria, scenarios)?);
+    let own = Demands::new(&context.criteria, scenarios)?;
+    recorder.head.demands.admit(&own)?;
+    recorder.head.demands.add(own);
     // What is left are the files of failed runs.
     let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.folder.path();

@@ -132,15 +132,20 @@ impl Criteria {
         joined(self.accepted.iter().map(String::as_str))
     }
 
+    /// The words that change how one run is judged, each after its option.
+    pub(crate) fn of_one_run(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let accepted = self.accepted.iter().map(|word| ("--accept", word.as_str()));
+        let failing = self.failing.iter().map(|word| ("--fail-on", word.as_str()));
+        accepted.chain(failing.filter(|(_, word)| ![CAVEATS, REMARKS].contains(word)))
+    }
+
     /// The command-line options with which a replay is judged alike.
     pub fn arguments(&self) -> Vec<String> {
-        let of_one_run = self.failing.iter().filter(|word| ![CAVEATS, REMARKS].contains(&&***word));
-        let options = [
-            ("--accept", self.accepted_defects()),
-            ("--fail-on", joined(of_one_run.map(String::as_str))),
-        ];
-        let given = options.into_iter().filter_map(|(flag, words)| Some([flag.to_owned(), words?]));
-        given.flatten().collect()
+        let option = |flag: &str| {
+            let words = self.of_one_run().filter(|(own, _)| *own == flag).map(|(_, word)| word);
+            Some([flag.to_owned(), joined(words)?])
+        };
+        ["--accept", "--fail-on"].into_iter().filter_map(option).flatten().collect()
     }
 
     /// The `option accept=` of generated scenarios.

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 
 use clap::ArgMatches;
 use detsim_campaign::paths::shown;
@@ -25,6 +25,8 @@ struct Output {
 }
 
 const JUNIT: &str = "junit";
+/// How the head of our HTML reports goes on to their title.
+const BEFORE_TITLE: &str = r#"<meta name="color-scheme" content="light dark"><title>"#;
 
 const OUTPUTS: [Output; 6] = [
     Output {
@@ -55,8 +57,8 @@ const OUTPUTS: [Output; 6] = [
     Output {
         id: "report_file",
         option: "--out",
-        kind: "HTML report of detsim",
-        is_own: |text| text.starts_with("<!DOCTYPE html>") && text.contains("detsim"),
+        kind: "report of detsim",
+        is_own: |text| text.starts_with("<!DOCTYPE html>") && text.contains(BEFORE_TITLE),
     },
     Output {
         id: "scenario_file",
@@ -77,12 +79,22 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     }
     let file_of = |id| matches.try_get_one::<PathBuf>(id).ok().flatten();
     for Output { id, option, kind, is_own } in OUTPUTS {
-        // A stream such as `/dev/stdout` has nothing to lose, even if it leads to a file.
-        let Some(file) = file_of(id).filter(|file| !is_stream(file)) else { continue };
-        let why = if other_arguments(context, matches, id).any(|other| is_same(file, &other)) {
+        // A terminal or a pipe has nothing to lose.
+        let Some(file) = file_of(id).filter(|file| file.is_file() || !file.exists()) else {
+            continue;
+        };
+        let others = Vec::from_iter(other_arguments(context, matches, id));
+        let is_of_kind = |file: &PathBuf| head(file).map(|text| is_own(&text));
+        let why = if others.iter().any(|other| is_same(file, other)) {
             "the command also uses that file for something else".to_owned()
-        } else if head(file).is_some_and(|text| !text.is_empty() && !is_own(&text)) {
+        } else if is_stream(file) || head(file).is_none() {
+            continue;
+        } else if is_of_kind(file) == Some(false) {
             format!("it exists, and is no {kind}")
+        } else if others.iter().any(|other| is_of_kind(other) == Some(true)) {
+            format!(
+                "it exists, and like the input it is a {kind}, as if a pattern had matched both"
+            )
         } else {
             continue;
         };
@@ -91,16 +103,19 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
             "{option} will not overwrite {file}: {why}. Name another file."
         )));
     }
-    if let Some(old) = file_of(JUNIT).filter(|file| file.is_file() && !file.is_symlink()) {
+    let is_dry = matches!(matches.try_get_one("dry_run"), Ok(Some(&true)));
+    if let Some(old) = file_of(JUNIT).filter(|file| file.is_file() && !file.is_symlink() && !is_dry)
+    {
         // If it cannot be replaced either, the command says so.
         let _ = fs::remove_file(old);
     }
     Ok(())
 }
 
+/// Whether this names a file that the shell has opened for the command.
 fn is_stream(file: &Path) -> bool {
-    ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|stream| file.starts_with(stream))
-        || file.metadata().is_ok_and(|found| !found.is_file())
+    let streams = ["/dev/stdout", "/dev/stderr"].map(Path::new);
+    streams.contains(&file) || file.parent() == Some(Path::new("/dev/fd"))
 }
 
 /// The files that the other arguments may name: by their paths, or as scenarios.
@@ -125,15 +140,19 @@ fn other_arguments(
 fn is_same(one: &Path, other: &Path) -> bool {
     match (one.metadata(), other.metadata()) {
         (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
-        _ => one == other,
+        _ => absolute(one).ok() == absolute(other).ok(),
     }
 }
 
-/// The beginning of a file; `None` if there is no such file. One that cannot be read is of no kind.
+/// The beginning of a regular file that is not empty. One that cannot be read is of no kind.
 fn head(file: &Path) -> Option<String> {
+    file.metadata().ok().filter(|found| found.is_file() && found.len() > 0)?;
     let mut bytes = Vec::new();
-    match File::open(file).and_then(|opened| opened.take(HEAD).read_to_end(&mut bytes)) {
-        Ok(_) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-        Err(error) => file.exists().then(|| error.to_string()),
-    }
+    let read = File::open(file).and_then(|opened| opened.take(HEAD).read_to_end(&mut bytes));
+    Some(
+        read.map_or_else(
+            |error| error.to_string(),
+            |_| String::from_utf8_lossy(&bytes).into_owned(),
+        ),
+    )
 }

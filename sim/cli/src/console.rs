@@ -1,5 +1,5 @@
-//! Shows what a job is doing. Progress goes to standard error: as a bar on a terminal, and otherwise
-//! as occasional lines.
+//! Shows what a job is doing. Progress goes to standard error: as a bar on a terminal, and
+//! otherwise as occasional lines.
 
 use std::io::IsTerminal;
 use std::sync::Mutex;

@@ -1,6 +1,8 @@
 //! The help that fits one screen: the list of commands, and `-h` of each command. clap cannot group
 //! commands, so this module lays out that list from their descriptions.
 
+use std::ffi::OsString;
+
 use clap::Command;
 
 /// The commands by job. Each has the options that its `-h` shows. `--help` shows all.
@@ -26,7 +28,7 @@ const JOBS: [(&str, &[(&str, &str)]); 4] = [
             ("bisect", "finding seeds failure-rate"),
         ],
     ),
-    ("Measure", &[("bench", "server load rtt sync outages")]),
+    ("Measure", &[("bench", "server load rtt sync outages seeds")]),
     ("Other", &[("list", "world json all"), ("show", ""), ("fmt", "check"), ("completions", "")]),
 ];
 
@@ -39,8 +41,11 @@ Usage: detsim [COMMAND] [OPTIONS]     By default, simulates four accidents.
 ";
 const CLOSING: &str = "`detsim COMMAND -h` lists the main options. `detsim -V` prints the version.";
 
-/// The command line with this help.
-pub fn command(mut cli: Command) -> Command {
+/// The command line with the help that these `words` may ask for.
+pub fn command(mut cli: Command, words: &[OsString]) -> Command {
+    // clap has one heading for each option, and only `-h` has no room for several.
+    let is_short = words.iter().any(|word| word == "-h");
+    let shortened = |command, options| shortened(command, options, is_short);
     let mut screen = OPENING.to_owned();
     for (job, commands) in JOBS {
         screen += &format!("{job}:\n");
@@ -55,10 +60,16 @@ pub fn command(mut cli: Command) -> Command {
         .override_help(screen + CLOSING)
 }
 
-/// A command whose `-h` has only these options, under one heading.
-fn shortened(command: Command, options: &str) -> Command {
-    command.disable_help_subcommand(true).mut_args(|argument| match argument.get_long() {
-        Some(name) if options.split(' ').any(|shown| shown == name) => argument.help_heading(None),
+/// A command whose `-h` has only these options, which lose their headings if `is_short`.
+fn shortened(command: Command, options: &str, is_short: bool) -> Command {
+    command.mut_args(|argument| match argument.get_long() {
+        Some(name) if options.split(' ').any(|shown| shown == name) => {
+            if is_short {
+                argument.help_heading(None)
+            } else {
+                argument
+            }
+        }
         Some(_) => argument.hide_short_help(true),
         None => argument,
     })
@@ -75,10 +86,10 @@ mod tests {
 
     /// What a terminal of 80 columns shows for a command line.
     fn screen(words: &str) -> String {
-        let cli = command(Cli::command()).term_width(80);
-        cli.try_get_matches_from(format!("detsim {words}").split_whitespace())
-            .unwrap_err()
-            .to_string()
+        let words =
+            Vec::from_iter(format!("detsim {words}").split_whitespace().map(OsString::from));
+        let cli = command(Cli::command(), &words).term_width(80);
+        cli.try_get_matches_from(words).unwrap_err().to_string()
     }
 
     fn all_commands() -> impl Iterator<Item = &'static str> {

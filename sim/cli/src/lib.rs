@@ -178,12 +178,14 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
     }
     let mut words = Vec::from_iter(std::env::args_os());
-    let parsed = renamed::parse(&help::command(Cli::command()), &mut words, |notice| {
-        eprintln!("{notice}");
-    });
     // `git bisect run` would take the usual exit code of an error for a bad commit.
-    let is_for_git = words.iter().any(|word| word.to_string_lossy().starts_with("--failure-rate"));
+    let is_for_git = words
+        .iter()
+        .filter_map(|word| word.to_str()?.split('=').next())
+        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
     let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
+    let cli = help::command(Cli::command(), &words);
+    let parsed = renamed::parse(&cli, &mut words, |notice| eprintln!("{notice}"));
     let matches = match parsed {
         Ok(matches) => matches,
         Err(error) => {

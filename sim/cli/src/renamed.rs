@@ -1,5 +1,5 @@
-//! Keeps the command lines of earlier versions working. A command or an option that detsim no longer
-//! has is rewritten before it is parsed, and the user is told how it is written now.
+//! Keeps the command lines of earlier versions working. A command or an option that detsim no
+//! longer has is rewritten before it is parsed, and the user is told how it is written now.
 
 use std::ffi::OsString;
 
@@ -66,16 +66,14 @@ pub fn parse(
     words: &mut Vec<OsString>,
     mut tell: impl FnMut(String),
 ) -> Result<ArgMatches, clap::Error> {
-    let mut replace =
-        |words: &mut Vec<OsString>, range: std::ops::Range<usize>, new: Vec<String>| {
-            let old = Vec::from_iter(words.splice(range, new.iter().map(OsString::from)));
-            let old = old.join(" ".as_ref());
-            tell(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
-        };
-    if let Some((_, new)) =
-        COMMANDS.iter().find(|(old, _)| words.get(1).is_some_and(|it| it == old))
+    let at = if words.get(1).is_some_and(|word| word == "help") { 2 } else { 1 };
+    if let Some((old, new)) =
+        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|it| it == old))
     {
-        replace(words, 1..2, filled(new, ""));
+        // `help` takes a command without its options.
+        let count = if at == 1 { usize::MAX } else { 1 };
+        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
+        tell(format!("`{old}` is now written `{new}`"));
     }
     loop {
         let error = match cli.clone().try_get_matches_from(&*words) {
@@ -88,9 +86,32 @@ pub fn parse(
         if unknown == "--branches" {
             return Err(clap::Error::raw(ErrorKind::UnknownArgument, BRANCHES));
         }
-        let Some((range, new)) = replacement(words, unknown) else { return Err(error) };
-        replace(words, range, new);
+        let found = replacement(words, unknown).filter(|(_, new)| has_options(cli, words, new));
+        let Some((range, new)) = found else { return Err(error) };
+        let old = words[range.clone()].join(" ".as_ref());
+        if new[0].starts_with("--") {
+            tell(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
+            words.splice(range, new.into_iter().map(OsString::from));
+        } else {
+            tell(format!(
+                "`{unknown}` is no longer needed: give `{}` as the last argument",
+                new[0]
+            ));
+            words.drain(range);
+            words.extend(new.into_iter().map(OsString::from));
+        }
     }
+}
+
+/// Whether the command that the `words` name has all options among the `new` words.
+fn has_options(cli: &Command, words: &[OsString], new: &[String]) -> bool {
+    let mut command = cli;
+    for word in &words[1..] {
+        let Some(inner) = command.find_subcommand(word) else { break };
+        command = inner;
+    }
+    let mut options = new.iter().filter_map(|word| word.strip_prefix("--"));
+    options.all(|option| command.get_arguments().any(|known| known.get_long() == Some(option)))
 }
 
 /// Which words an old option takes up, and what replaces them.
@@ -148,7 +169,7 @@ mod tests {
             ("size --absence 5s", "bench --outages --restart 5s", 2),
             ("explain x -o x.html", "replay --explain x -o x.html", 1),
             ("diff x y", "replay --diff x y", 1),
-            ("bisect x --git ./a,b --failure-rate 5%", "bisect x ./a,b --failure-rate 5%", 1),
+            ("bisect --git ./a,b x --failure-rate 5%", "bisect x --failure-rate 5% ./a,b", 1),
             ("bench process --server a --rate 5", "bench process --server a --load rate=5/s", 1),
             ("run --fail-on remarks", "run --fail-on remarks", 0),
         ] {
@@ -170,6 +191,8 @@ mod tests {
     #[test]
     fn an_option_without_a_replacement_is_an_error() {
         assert!(check("sweep --branches 50%").unwrap_err().contains("`detsim enumerate`"));
+        assert!(check("run --iops 7").unwrap_err().contains("unexpected argument '--iops'"));
+        assert!(check("help size").unwrap_err().contains("--outages"));
         assert!(check("run --show 7").unwrap_err().contains("unexpected argument '--show'"));
     }
 }

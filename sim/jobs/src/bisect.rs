@@ -260,7 +260,9 @@ pub fn bisect(
     let names = builds.iter().map(|range| expand(range)).collect::<Result<Vec<_>, _>>()?.concat();
     let tester = Tester::new(context, options)?;
     let [first, .., last] = &names[..] else {
-        return Err(Usage("name at least two builds, as in `3.5.0..3.5.16`".to_owned()));
+        let what =
+            "name at least two builds, as in `3.5.0..3.5.16`, or test one with --failure-rate";
+        return Err(Usage(what.to_owned()));
     };
     let mut ends = [first, last].map(|name| tester.obtain(name));
     if let Some(why) = ends.iter().find_map(|build| build.obstacle.clone()) {

@@ -2,6 +2,7 @@
 //! settings have the names and values that they have in scenarios.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use detsim::language::value::{Settings, Value, ValueType};
 use detsim_campaign::Usage;
@@ -29,7 +30,7 @@ pub fn read<'a>(
         let (name, text) = word.split_once('=').unwrap_or((word, ""));
         let wrong = |expected| Usage(format!("{option}: expected {expected}, found `{word}`"));
         let Some((_, kind, range)) = legal.iter().find(|(known, ..)| *known == name) else {
-            if word.contains('=') {
+            if word.contains('=') && !Path::new(word).is_file() {
                 let names = Vec::from_iter(legal.iter().map(|(name, ..)| *name));
                 return Err(wrong(format!("one of the settings {}", names.join(", "))));
             }

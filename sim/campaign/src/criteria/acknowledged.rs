@@ -59,10 +59,13 @@ impl Acknowledgements {
         let lines = lines.filter_map(|(number, line)| {
             let line: String = line.split_whitespace().flat_map(|word| [" ", word]).collect();
             let (name, reason) = line.split_once(" #").unwrap_or((&line, ""));
-            (!name.is_empty()).then(|| (number, name.trim().to_owned(), reason.trim().to_owned()))
+            // An option may be pasted with its dashes.
+            let name = name.trim().trim_start_matches("--");
+            (!name.is_empty()).then(|| (number, name.to_owned(), reason.trim().to_owned()))
         });
-        let (options, lines) = lines
-            .partition(|(_, name, _)| matches!(name.split_once(' '), Some((ACCEPT | FAIL_ON, _))));
+        let (options, lines) = lines.partition(|(_, name, _)| {
+            matches!(name.split([' ', '=']).next(), Some(ACCEPT | FAIL_ON))
+        });
         Acknowledgements { file: file.to_owned(), lines, options }
     }
 
@@ -71,7 +74,10 @@ impl Acknowledgements {
         self.options.iter().flat_map(move |(number, line, _)| {
             let words = line.strip_prefix(keyword).into_iter().flat_map(|rest| rest.split(','));
             words.map(move |word| {
-                (format!("{}:{number}", shown(&self.file)), word.trim().to_owned())
+                (
+                    format!("{}:{number}", shown(&self.file)),
+                    word.trim_matches([' ', '=']).to_owned(),
+                )
             })
         })
     }

@@ -61,7 +61,7 @@ pub struct DiskArgs {
     /// `throttle=blk-throttle` does so in slices of 100 ms, like Linux. `requests-per-sync=N` says
     /// how many of the IOPS the sync of a small write takes: by default 2, or 3 with
     /// `blk-throttle`.
-    #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
+    #[arg(long, value_name = "SETTINGS")]
     disk: Vec<String>,
 }
 
@@ -74,6 +74,10 @@ fn span(text: &str) -> Result<(Duration, Duration), String> {
 
 impl DiskArgs {
     pub fn disk(&self) -> Disk {
-        Disk { sync: self.sync, settings: self.disk.clone() }
+        let words = self.disk.iter().flat_map(|list| {
+            let is_one_name = std::path::Path::new(list).is_file();
+            list.split(move |letter| letter == ',' && !is_one_name)
+        });
+        Disk { sync: self.sync, settings: words.map(str::to_owned).collect() }
     }
 }

@@ -31,9 +31,10 @@ pub struct Bench {
     ///
     /// Default: the group `benchmarks`, unless options describe a load or a cluster.
     scenarios: Vec<String>,
-    /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or one for a ramp, or
-    /// 1..10 with a comparison or `--json`; rounded up to try the leader in each zone. With
-    /// `--outages`: 1..50, or 1..6 with `--server`.
+    /// The seeds, each of which gives one sample.
+    ///
+    /// Default: 1..3, or one for a ramp, or 1..10 with a comparison or `--json`; rounded up to try
+    /// the leader in each zone. With `--outages`: 1..50, or 1..6 with `--server`.
     #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
     seeds: Option<Seeds>,
     #[command(flatten)]
@@ -74,9 +75,10 @@ struct LoadArgs {
     /// watch keys, and one that writes those 20 times a second. `--outages` has 10 by default.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
-    /// For how long the load is measured. Default: 10s. With `--outages`, this is for how long a
-    /// setting is observed without faults. Default: three times `--tolerate`, but at most 10m with
-    /// `--server`.
+    /// For how long the load is measured. Default: 10s.
+    ///
+    /// With `--outages`, a setting is observed for this long without faults. That is by default
+    /// three times `--tolerate`, but at most 10m with `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
     /// For how long the load runs before it is measured. Default: 2s.

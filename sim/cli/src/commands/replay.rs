@@ -1,4 +1,4 @@
-//! `detsim replay`: repeats one run, looks inside it, writes its report, or compares it with another.
+//! `detsim replay`: repeats one run, and reports on it or compares it with another.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub struct Replay {
     /// A record (`.json`) is not run again. The exit code is 0, whether or not they differ.
     #[arg(long, group = "comparison")]
     diff: bool,
-    /// Compare it with its run without these lines.
+    /// Show what changes without the lines that have TEXT.
     ///
     /// Every statement that contains the text is left out. The option can be repeated.
     #[arg(long, value_name = "TEXT", group = "comparison")]

@@ -168,7 +168,8 @@ struct AppArgs {
     /// Run so many copies of each program.
     ///
     /// Each has its own host. Default: 1.
-    #[arg(long, value_name = "N", requires = "app", value_parser = clap::value_parser!(u8).range(1..=20))]
+    #[arg(long, value_name = "N", requires = "app")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
     copies: Option<u8>,
     /// The files and directories that the programs read, separated by commas.
     #[arg(long, value_name = "PATHS", requires = "app")]

@@ -36,7 +36,10 @@ fn an_output_overwrites_neither_an_input_nor_a_file_of_another_kind() {
     fs::create_dir(workdir.0.join("scenarios")).unwrap();
     fs::copy(workdir.0.join("small.scenario"), workdir.0.join("scenarios/kept.scenario")).unwrap();
     std::os::unix::fs::symlink("good.scenario", workdir.0.join("link.bundle")).unwrap();
+    workdir.write("notes.html", "<!DOCTYPE html>\n<p>Our notes about detsim</p>");
     for (line, file) in [
+        ("replay good.scenario --seed 1 --out notes.html", "notes.html"),
+        ("shrink --out scenarios/kept.scenario small.scenario", "scenarios/kept.scenario"),
         ("run good.scenario --junit ./good.scenario", "good.scenario"),
         ("run --junit bad.scenario good.scenario", "bad.scenario"),
         ("--junit good.scenario", "good.scenario"),
@@ -102,12 +105,27 @@ fn a_night_takes_a_range_of_seeds_and_a_benchmark_one_round_trip_for_all_zones()
 }
 
 #[test]
+fn a_merge_refuses_a_criterion_that_its_shards_did_not_have() {
+    let workdir = workdir("late-criterion");
+    workdir.check("sweep good.scenario --seed 1 --shard 1/1 --accept unfixed --out shard", 0, &[]);
+    workdir.check("merge shard --accept unfixed", 0, &[]);
+    workdir.check("merge shard --fail-on findings", 2, &["ran without `--fail-on findings`"]);
+}
+
+#[test]
+fn a_file_of_disk_measurements_may_have_any_name() {
+    let workdir = workdir("disk-name");
+    workdir.write("bs=4k,sync.json", include_str!("../../../../tests/fixtures/disks/fio.json"));
+    workdir.check("bench --zones a=1 --time 1s --seeds 1..1 --disk bs=4k,sync.json", 0, &[]);
+}
+
+#[test]
 fn the_file_of_acknowledgements_takes_the_words_of_both_options() {
     let workdir = workdir("criteria");
     let collision = "bootstrap/token-collision-peer-hidden";
     workdir.write("skipped", &format!("needs real-processes\n{GOOD}"));
     workdir.check("run good.scenario skipped --seed 1", 6, &[]);
-    workdir.write("detsim-acknowledged.txt", "accept untested=skipped\nfail-on findings # why\n");
+    workdir.write("detsim-acknowledged.txt", "accept untested=skipped\n--fail-on findings # why\n");
     workdir.check("run good.scenario skipped --seed 1", 0, &[]);
     for command in ["run --shrink 0s", "replay", "sweep --shrink 0s"] {
         workdir.check(&format!("{command} {collision} --seed 1"), 1, &["--fail-on findings"]);

@@ -158,7 +158,7 @@ fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
     let requests = counted(disk.sync_requests() as usize, "requests");
     let cost = disk.iops.map(|_| format!(", and a sync to take {requests} (`requests-per-sync=`)"));
     subject.note(format!(
-        "Disks are assumed to throttle {how} (`throttle=`){}.",
+        "Disks are assumed to throttle {how} (`--disk throttle=`){}.",
         cost.unwrap_or_default()
     ));
 }

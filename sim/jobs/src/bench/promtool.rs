@@ -1,6 +1,6 @@
 //! Evaluates etcd's alerts with Prometheus' own `promtool`, where that is installed.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, fs, process};
 
@@ -22,11 +22,7 @@ fn by_promtool(series: &Series) -> Option<Vec<Fired>> {
         .and_then(|()| fs::write(folder.join("test.yml"), alerts::promtool_test(series)))
         .and_then(|()| {
             let mut command = Command::new(program);
-            command
-                .args(["test", "rules", "test.yml"])
-                .current_dir(&folder)
-                .stdin(Stdio::null())
-                .output()
+            command.args(["test", "rules", "test.yml"]).current_dir(&folder).output()
         });
     let _ = fs::remove_dir_all(&folder);
     let printed = ran.map(|it| [it.stdout, it.stderr].concat()).ok()?;

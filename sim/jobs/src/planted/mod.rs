@@ -61,8 +61,8 @@ fn require_defects() -> Result<(), Usage> {
     }
 }
 
-/// Searches for every defect. Returns whether all are found, also when something unrelated is added to
-/// their records, and all control runs pass.
+/// Searches for every defect. Returns whether all are found, also when something unrelated is
+/// added to their records, and all control runs pass.
 pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
     let scenarios = chosen(context, selected)?;
     let mut found = 0;

@@ -23,7 +23,6 @@ mod understood;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use detsim::language::did_you_mean;
 use detsim_campaign::criteria::{CAVEATS, STEP, WARNINGS};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::paths::shown;
@@ -83,7 +82,7 @@ pub struct Options {
     pub rtt: Option<Duration>,
     /// The members' disks.
     pub disk: Disk,
-    /// The clients' writes: a rate such as `100/s`, and the settings `size=` and `compacted-every=`.
+    /// The clients' writes: a rate such as `100/s`, with `size=` and `compacted-every=`.
     pub load: Vec<String>,
 }
 
@@ -145,8 +144,8 @@ pub fn understand(options: &Options) -> Result<(Cluster, String), Usage> {
 /// damaged backup is a result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     if let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) {
-        let meant = did_you_mean(name, STEPS.iter().copied());
-        return Err(Usage(format!("`step={name}` is accepted, but there is no such step{meant}")));
+        let steps = STEPS.join("`, `");
+        return Err(Usage(format!("`step={name}` is accepted, but the steps are `{steps}`")));
     }
     let deployment = deployment(options)?;
     let conditions = Conditions::of(options)?;

@@ -47,7 +47,8 @@ pub fn explain(
             folder.put_run(&format!("{}.html", folder.name(&record)), &record, &command)
         }
     };
-    let file = written.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
+    let name = file.map_or("the report".to_owned(), detsim_campaign::paths::shown);
+    let file = written.map_err(|error| Usage(format!("cannot write {name}: {error}")))?;
     Ok(Explained { record, file })
 }
 

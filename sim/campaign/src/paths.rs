@@ -1,7 +1,8 @@
 //! How paths are shown and compared, and what kind of file they name.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf, absolute};
 
 /// A path for display, relative to the current directory if it is below it.
 pub fn shown(path: &Path) -> String {
@@ -13,6 +14,14 @@ pub fn shown(path: &Path) -> String {
 pub fn tidy_path(name: &str) -> String {
     let parts = Path::new(name).components();
     shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
+}
+
+/// Whether two paths name one file or directory, or would if it existed.
+pub fn is_same(one: &Path, other: &Path) -> bool {
+    match (one.metadata(), other.metadata()) {
+        (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
+        _ => absolute(one).ok() == absolute(other).ok(),
+    }
 }
 
 /// Whether a file is meant to be a bundle, by its name or by gzip's first two bytes.

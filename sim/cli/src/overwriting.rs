@@ -1,16 +1,15 @@
 //! Keeps an option that names an output file from destroying a file of the user's.
 //!
-//! Such an option may replace only what it could have written itself, and never what another
-//! argument names. The second rule alone would not do: a shell turns `--junit ci/*.scenario` into a
-//! command that has the first scenario only as its output.
+//! Such an option may replace only a file of the kind that it writes, and never one that another
+//! argument names. It also replaces nothing if an input is of that same kind: a shell turns
+//! `shrink --out kept/*.scenario` into a command that has the first scenario only as its output.
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use detsim_campaign::paths::shown;
+use detsim_campaign::paths::{is_same, shown};
 use detsim_campaign::{Context, Usage};
 
 /// An option that names an output file.
@@ -85,18 +84,16 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
         };
         let others = Vec::from_iter(other_arguments(context, matches, id));
         let is_of_kind = |file: &PathBuf| head(file).map(|text| is_own(&text));
-        let why = if others.iter().any(|other| is_same(file, other)) {
-            "the command also uses that file for something else".to_owned()
-        } else if is_stream(file) || head(file).is_none() {
-            continue;
-        } else if is_of_kind(file) == Some(false) {
-            format!("it exists, and is no {kind}")
-        } else if others.iter().any(|other| is_of_kind(other) == Some(true)) {
-            format!(
-                "it exists, and like the input it is a {kind}, as if a pattern had matched both"
-            )
-        } else {
-            continue;
+        let why = match is_of_kind(file) {
+            _ if others.iter().any(|other| is_same(file, other)) => {
+                "the command also uses that file for something else".to_owned()
+            }
+            _ if is_stream(file) => continue,
+            Some(false) => format!("it exists, and is no {kind}"),
+            Some(true) if others.iter().any(|other| is_of_kind(other) == Some(true)) => {
+                format!("it is a {kind}, as the input is, and may have been meant as an input too")
+            }
+            _ => continue,
         };
         let file = shown(file);
         return Err(Usage(format!(
@@ -135,13 +132,6 @@ fn other_arguments(
         files.push(value.into());
         files
     })
-}
-
-fn is_same(one: &Path, other: &Path) -> bool {
-    match (one.metadata(), other.metadata()) {
-        (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
-        _ => absolute(one).ok() == absolute(other).ok(),
-    }
 }
 
 /// The beginning of a regular file that is not empty. One that cannot be read is of no kind.

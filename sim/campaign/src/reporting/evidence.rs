@@ -12,7 +12,7 @@ use detsim_results::run_summary::RunSummary;
 
 use super::folder::{Folder, write};
 use crate::Usage;
-use crate::paths::shown;
+use crate::paths::{is_same, shown};
 
 /// Writes the page of a run to `file`, and the members' files beside it. `command` replays the run.
 ///
@@ -95,8 +95,4 @@ fn destination(page: &Path, record: &RunRecord) -> PathBuf {
 
 fn holds_disks(folder: &Path) -> bool {
     std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
-}
-
-fn is_same(one: &Path, other: &Path) -> bool {
-    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }

@@ -82,13 +82,16 @@ pub fn beside(page: &Path) -> PathBuf {
     members_folder(&page.to_string_lossy()).into()
 }
 
-/// The usual folder, or a numbered one if that has another run's data directories, which nothing
-/// could make again.
+/// The usual folder, or a numbered one if that is taken. The logs of a page that is being replaced
+/// are replaced with it, but never another run's data directories, which nothing could make again.
 fn destination(page: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(page);
     let own = record.evidence.directory.as_ref();
-    let is_free =
-        |path: &PathBuf| !holds_disks(path) || own.is_some_and(|own| is_same(own.path(), path));
+    let is_free = |path: &PathBuf| {
+        !path.exists()
+            || page.exists() && !holds_disks(path)
+            || own.is_some_and(|own| is_same(own.path(), path))
+    };
     let numbered = (2..).map(|number| usual.with_extension(format!("members-{number}")));
     std::iter::once(usual.clone()).chain(numbered).find(is_free).expect("numbers do not end")
 }

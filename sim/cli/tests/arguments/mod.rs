@@ -62,6 +62,16 @@ fn an_output_overwrites_neither_an_input_nor_a_file_of_another_kind() {
 }
 
 #[test]
+fn a_new_report_leaves_a_directory_with_the_name_of_its_logs_alone() {
+    let workdir = workdir("logs");
+    fs::create_dir(workdir.0.join("it.members")).unwrap();
+    workdir.write("it.members/n1.log", "ours");
+    workdir.check("replay good.scenario --seed 1 --out it.html", 0, &[]);
+    assert_eq!(fs::read(workdir.0.join("it.members/n1.log")).unwrap(), b"ours");
+    assert!(workdir.0.join("it.members-2/n1.log").exists());
+}
+
+#[test]
 fn an_output_replaces_what_an_earlier_command_wrote() {
     let workdir = workdir("replacing");
     for line in [

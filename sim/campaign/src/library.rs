@@ -362,10 +362,6 @@ pub(crate) fn load(
     text: &str,
     registry: Registry,
 ) -> Result<Loaded, Usage> {
-    // This comes first, because a line that was cut may not parse.
-    if let Ok(Some(recorder)) = header::recorded_by(text) {
-        header::require_complete(text, &recorder).map_err(|why| Usage(format!("{file}: {why}")))?;
-    }
     let (loaded, samples) = parse(name, file, text, registry)?;
     for script in &samples {
         if !loaded.is_profile() {
@@ -393,6 +389,10 @@ pub fn parse(
     text: &str,
     registry: Registry,
 ) -> Result<(Loaded, Vec<Script>), Usage> {
+    // This comes first, because a line that was cut may not parse.
+    if let Ok(Some(recorder)) = header::recorded_by(text) {
+        header::require_complete(text, &recorder).map_err(|why| Usage(format!("{file}: {why}")))?;
+    }
     let recorded_by = header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
     let vocabulary = registry.vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);

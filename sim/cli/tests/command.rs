@@ -126,7 +126,7 @@ fn a_plan_that_was_cut_short_is_refused() {
     let plan = std::fs::read_to_string(workdir.0.join("out/it-1.plan")).unwrap();
     for end in ["put k", "# The run stopped", "check all", "all\n# End", "of file"] {
         workdir.write("cut.plan", &plan[..plan.rfind(end).expect(end)]);
-        for command in ["replay", "run", "shrink"] {
+        for command in ["replay", "run", "shrink", "fmt"] {
             workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file was cut short"]);
         }
     }

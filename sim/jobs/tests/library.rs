@@ -207,7 +207,7 @@ fn a_rehearsal_reads_a_configuration_and_refuses_a_damaged_backup() {
         backup: Some(files.write("snapshot.db", &"not a database\n".repeat(1_000)).into()),
         ..rehearse::Options::default()
     };
-    let (cluster, _) = rehearse::understand(&options).unwrap();
+    let (cluster, _) = rehearse::understand(&files.context("out"), &options).unwrap();
     assert!(cluster.text().contains("db1"), "{}", cluster.text());
     let rehearsed = rehearse::rehearse(&files.context("out"), &options).unwrap();
     assert_eq!(rehearsed.conclusion.exit_code, 8);

@@ -147,14 +147,14 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
         disk: disks.disk(),
         load,
     };
+    let server = Vec::from_iter(command.server);
+    let context = &Context { server, ..configured(context, &[&command.job])? };
     if command.dry_run {
-        let (cluster, scenario) = rehearse::understand(&options)?;
+        let (cluster, scenario) = rehearse::understand(context, &options)?;
         cluster.text().lines().for_each(|line| println!("# {line}"));
         print!("{scenario}");
         return Ok(0);
     }
-    let server = Vec::from_iter(command.server);
-    let context = &Context { server, ..configured(context, &[&command.job])? };
     let format = command.job.format();
     let Rehearsed { report, fails_on_warnings, conclusion } =
         rehearse::rehearse(context, &options)?;

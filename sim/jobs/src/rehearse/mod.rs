@@ -129,11 +129,19 @@ pub struct Rehearsed {
 /// # Errors
 ///
 /// If the configuration cannot be read.
-pub fn understand(options: &Options) -> Result<(Cluster, String), Usage> {
+pub fn understand(context: &Context, options: &Options) -> Result<(Cluster, String), Usage> {
+    require_known_steps(context)?;
     let deployment = deployment(options)?;
     let conditions = Conditions::of(options)?;
     let scenario = Subject::new(&deployment, options, &conditions).scenario(Step::FirstStart);
     Ok((understood::cluster(&deployment, &conditions), scenario))
+}
+
+fn require_known_steps(context: &Context) -> Result<(), Usage> {
+    let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) else {
+        return Ok(());
+    };
+    Err(Usage(format!("`step={name}` is accepted, but the steps are `{}`", STEPS.join("`, `"))))
 }
 
 /// Rehearses, and writes the report. The monitor first gets the cluster that was understood.
@@ -143,10 +151,7 @@ pub fn understand(options: &Options) -> Result<(Cluster, String), Usage> {
 /// If the configuration, the backup or a server cannot be read, or no report can be written. A
 /// damaged backup is a result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
-    if let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) {
-        let steps = STEPS.join("`, `");
-        return Err(Usage(format!("`step={name}` is accepted, but the steps are `{steps}`")));
-    }
+    require_known_steps(context)?;
     let deployment = deployment(options)?;
     let conditions = Conditions::of(options)?;
     let cluster = understood::cluster(&deployment, &conditions);

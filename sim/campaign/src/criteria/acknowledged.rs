@@ -82,6 +82,19 @@ impl Acknowledgements {
         })
     }
 
+    /// Fails if a line begins with a misspelt keyword. It would be taken for the name of a failure,
+    /// which only a nightly run looks at.
+    pub(super) fn require_keywords(&self) -> Result<(), Usage> {
+        for (number, line, _) in &self.lines {
+            let word = line.split([' ', '=']).next().unwrap_or_default();
+            if let Some(meant) = nearest(word, [ACCEPT, FAIL_ON]) {
+                let file = shown(&self.file);
+                return Err(Usage(format!("{file}:{number}: expected `{meant}`, found `{word}`")));
+            }
+        }
+        Ok(())
+    }
+
     /// The reasons, by failure.
     pub fn reasons(&self) -> BTreeMap<String, String> {
         self.lines.iter().map(|(_, name, reason)| (name.clone(), reason.clone())).collect()
@@ -120,6 +133,13 @@ mod tests {
     use detsim_results::nights::failure_name;
 
     use super::*;
+
+    #[test]
+    fn a_misspelt_keyword_is_refused() {
+        let check = |text| Acknowledgements::parse(Path::new(USUAL), text).require_keywords();
+        assert!(check("accept 21671\nfail-on remarks\napp/exit in x").is_ok());
+        assert!(check("\nfailon remarks").unwrap_err().0.contains(":2: expected `fail-on`"));
+    }
 
     #[test]
     fn comments_and_spacing_are_not_part_of_a_name() {

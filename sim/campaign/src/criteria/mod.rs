@@ -64,6 +64,7 @@ impl Criteria {
         file: Option<&Path>,
     ) -> Result<Criteria, Usage> {
         let known = Acknowledgements::read(file)?;
+        known.require_keywords()?;
         let words = |keyword: &str, given: &[String]| {
             let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
             Vec::from_iter(given.chain(known.words(keyword)))

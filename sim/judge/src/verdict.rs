@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Activity, CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
-    Rule, RunRecord, Time, Verdict, diagnosis,
+    Rule, RunRecord, Time, Verdict, current_name, diagnosis, former_names,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
@@ -31,6 +31,7 @@ pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
         !rule.is_foreign() && !matches!(rule, Rule::ExpectFinding | Rule::ExpectChecked)
     })
     .map(|(checker, rule)| (checker, rule.name()))
+    .chain(former_names().filter_map(|(former, _)| former.split_once('/')))
 }
 
 /// Returns the record with its findings, labels, reports and verdict. These depend only on its
@@ -266,7 +267,8 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
 fn vacuity(run: &RunRecord) -> Option<String> {
     let RunRecord { policy, execution, history, checks, .. } = run;
     let has_checked = |name: &str| {
-        let mut reports = checks.iter().filter(|it| name == Policy::ALL || name == it.checker);
+        let mut reports =
+            checks.iter().filter(|it| name == Policy::ALL || current_name(name) == it.checker);
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
     // `process` lists nothing: that no process exits is what it checks.

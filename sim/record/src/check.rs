@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
+use crate::{current_name, former_names};
 
 /// How bad a finding is; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,10 +82,14 @@ impl Finding {
         self.rule == rule.name() && rule.entry().checkers.contains(&self.checker.as_str())
     }
 
-    /// Whether `name` matches this finding's checker, its rule, or `checker/rule`.
+    /// Whether `name` is this finding's checker, its rule or `checker/rule`, today or formerly.
     pub fn is_named(&self, name: &str) -> bool {
-        let both = Some((self.checker.as_str(), self.rule.as_str()));
-        self.checker == name || self.rule == name || name.split_once('/') == both
+        let signature = self.signature();
+        let former = former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
+        current_name(name) == self.checker
+            || former.chain([signature.as_str()]).any(|full| {
+                full == name || full.split_once('/').is_some_and(|(_, rule)| rule == name)
+            })
     }
 
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.

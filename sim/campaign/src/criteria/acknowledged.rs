@@ -61,7 +61,9 @@ impl Acknowledgements {
             let (name, reason) = line.split_once(" #").unwrap_or((&line, ""));
             // An option may be pasted with its dashes.
             let name = name.trim().trim_start_matches("--");
-            (!name.is_empty()).then(|| (number, name.to_owned(), reason.trim().to_owned()))
+            let (rule, rest) = name.split_at(name.find(' ').unwrap_or(name.len()));
+            let name = format!("{}{rest}", current_name(rule));
+            (!name.is_empty()).then(|| (number, name, reason.trim().to_owned()))
         });
         let (options, lines) = lines.partition(|(_, name, _)| {
             matches!(name.split([' ', '=']).next(), Some(ACCEPT | FAIL_ON))
@@ -133,6 +135,12 @@ mod tests {
     use detsim_results::nights::failure_name;
 
     use super::*;
+
+    #[test]
+    fn a_former_name_of_a_rule_acknowledges_the_rule_that_has_replaced_it() {
+        let known = Acknowledgements::parse(Path::new(USUAL), "log/stale-read in x # ours");
+        assert_eq!(known.reasons()["linearizability/stale-read in x"], "ours");
+    }
 
     #[test]
     fn a_misspelt_keyword_is_refused() {

@@ -18,14 +18,8 @@ use super::scripts::Scripts;
 const QUOTED_MAX: usize = 240;
 
 /// The findings that say that acknowledged data is gone.
-const LOSSES: [Rule; 6] = [
-    Rule::LostWrite,
-    Rule::LostWriteInLog,
-    Rule::LostElement,
-    Rule::LostUpdate,
-    Rule::ReplicaDivergence,
-    Rule::ModelDivergence,
-];
+const LOSSES: [Rule; 6] =
+    [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
 
 /// What a run showed.
 #[derive(Clone, Debug, Default)]

@@ -28,27 +28,10 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
-
-use self::liveness::{recovery, responsiveness};
-use self::report::Report;
-use self::safety::{
-    anomalies, answers, apps, authorization, headers, informers, leases, linearizability,
-    monitoring, mutual_exclusion, reads, restores, set_full, watch,
-};
-use self::support::concurrency::Expanded;
-use self::support::floors::Floors;
-use self::support::generations::Generation;
-use self::support::parts::undecoded::Undecoded;
-use self::support::parts::{self, forced};
-use self::support::progress::Progress;
-use self::support::{generations, limits};
-use self::white_box::{flags, log, membership, raft, replicas, resources};
-
 pub use detsim_record::Exemption;
+use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
 pub use health::Health;
-pub use liveness::availability;
-pub use liveness::exits;
+pub use liveness::{availability, exits};
 pub use safety::apps::activity;
 pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
@@ -60,6 +43,21 @@ pub use support::attribution::attribute_entries;
 pub use support::completion::is_no_space_error;
 pub use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 pub(crate) use white_box::membership::voters;
+
+use self::liveness::{recovery, responsiveness};
+use self::report::Report;
+use self::safety::{
+    answers, apps, authorization, headers, leases, linearizability, monitoring, reads, restores,
+    watch,
+};
+use self::support::concurrency::Expanded;
+use self::support::floors::Floors;
+use self::support::generations::Generation;
+use self::support::parts::undecoded::Undecoded;
+use self::support::parts::{self, forced};
+use self::support::progress::Progress;
+use self::support::{generations, limits};
+use self::white_box::{flags, log, membership, raft, replicas, resources};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
 /// few findings of each rule, and counts the others.
@@ -215,21 +213,14 @@ fn of_each_cluster(
     if clusters.is_empty() {
         clusters.push(Cluster::check((history, internals), (history, internals), selection, None));
     }
-    let of_all = |checker: Checker| {
-        let mut report = match checker {
-            Checker::Restores => {
-                restores::check(history, internals, (&generations, &timelines(&clusters)))
-            }
-            Checker::App => apps::check(history, internals, &timelines(&clusters)),
-            Checker::Monitoring => monitoring::check(history, internals),
-            Checker::Process => exits::check(history, selection.withheld()),
-            _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
-        };
-        if checker == Checker::Informers && !generations.is_empty() {
-            let owners = generations::Owners::of(history, internals);
-            report.append(informers::carried(history, &owners, &timelines(&clusters)));
+    let of_all = |checker: Checker| match checker {
+        Checker::Restores => {
+            restores::check(history, internals, (&generations, &timelines(&clusters)))
         }
-        report
+        Checker::App => apps::check(history, internals, &timelines(&clusters)),
+        Checker::Monitoring => monitoring::check(history, internals),
+        Checker::Process => exits::check(history, selection.withheld()),
+        _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
     };
     let has_subject = |checker: &Checker| match checker {
         Checker::App => !history.apps.is_empty(),
@@ -359,30 +350,17 @@ impl<'a> Subject<'a> {
         let timeline = || self.linear().timeline.as_ref();
         let floors = || self.floors.get_or_init(|| Floors::of(own));
         Some(match checker {
-            Checker::Linearizability => self.linear().linearizability.clone(),
-            Checker::Log => {
-                let mut report = self.linear().log.clone();
-                self.progress().into_iter().for_each(|it| report.append(log::check(it)));
-                report
-            }
+            Checker::Linearizability => self.linear().report.clone(),
+            Checker::Log => log::check(self.progress(), self.linear().without_log.as_deref()),
             Checker::Watch => watch::check(history, internals, timeline(), health),
             Checker::Reads => reads::check(history, timeline(), floors()),
             Checker::Leases => leases::check(history, self.progress(), health),
-            Checker::Anomalies => anomalies::check(history),
-            Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
             Checker::Answers => answers::check(
                 own,
                 &answers::Known::of(history, (timeline(), self.progress()), floors(), health),
             ),
             Checker::Authorization => authorization::check(history, internals, health),
-            Checker::Locks => {
-                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock, health)
-            }
-            Checker::Elections => {
-                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election, health)
-            }
-            Checker::Informers => informers::check(history, timeline(), health),
             Checker::Replicas => {
                 replicas::check(history, inside(internals), self.progress(), health)
             }

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use detsim_record::{Exemption, Rule};
+use detsim_record::{Exemption, Rule, current_name};
 use thiserror::Error;
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
@@ -34,7 +34,7 @@ macro_rules! checkers {
 checkers! {
     /// Every acknowledged operation took effect once, in its interval, with the right reply.
     Linearizability "linearizability";
-    /// White box: every reply is consistent with the raft log.
+    /// White box: answers about alarms, leases, versions and locks agree with the raft log.
     Log "log";
     /// Watches meet etcd's watch guarantees.
     Watch "watch";
@@ -42,22 +42,12 @@ checkers! {
     Reads "reads";
     /// Leases end neither early nor late, with all their keys, and stay ended.
     Leases "leases";
-    /// The dependencies between transactions are acyclic.
-    Anomalies "anomalies";
-    /// An element added to a set and never removed is in every later read.
-    SetFull "set-full";
-    /// Headers, revisions and versions are consistent, and never go backwards in a process.
+    /// A member's IDs are its own, and its revision and term never decrease in a process.
     Headers "headers";
     /// Every other field of a response, and every error that asserts something, fits its member.
     Answers "answers";
     /// Requests are served or denied according to their users' permissions.
     Authorization "authorization";
-    /// Locks by etcd's recipe have one holder at each revision, and fences hold.
-    Locks "locks";
-    /// Elections by etcd's recipe have one leader at each revision, in order.
-    Elections "elections";
-    /// Caches built from lists and watches miss nothing, never go back, and converge.
-    Informers "informers";
     /// All members hold the same state at the same index, and it is the model's.
     Replicas "replicas";
     /// Healthy members serve, and the cluster does again once faults are over.
@@ -103,8 +93,7 @@ impl Checker {
 
     /// Whether it holds for a cluster whose processes, users and faults are unknown.
     pub(super) fn needs_only_keys(self) -> bool {
-        use Checker::{Anomalies, Informers, Linearizability, Reads, SetFull, Watch};
-        matches!(self, Linearizability | Watch | Reads | Anomalies | SetFull | Informers)
+        matches!(self, Checker::Linearizability | Checker::Watch | Checker::Reads)
     }
 
     /// Whether the checker must know every write: those that a restored cluster has inherited, and
@@ -140,10 +129,14 @@ impl FromStr for Checker {
     type Err = UnknownChecker;
 
     fn from_str(name: &str) -> Result<Checker, UnknownChecker> {
-        Checker::ALL.iter().copied().find(|checker| checker.name() == name).ok_or_else(|| {
-            let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
-            UnknownChecker { name: name.to_owned(), known: known.join(", ") }
-        })
+        Checker::ALL
+            .iter()
+            .copied()
+            .find(|checker| checker.name() == current_name(name))
+            .ok_or_else(|| {
+                let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
+                UnknownChecker { name: name.to_owned(), known: known.join(", ") }
+            })
     }
 }
 

@@ -28,20 +28,11 @@ const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
     Checker::Linearizability,
     Checker::Log,
     Checker::Reads,
-    Checker::Anomalies,
-    Checker::SetFull,
     Checker::Headers,
     Checker::Answers,
     Checker::Replicas,
 ]);
-const STALE_READS: Symptoms = Rules(&[
-    Rule::StaleRead,
-    Rule::StaleReadInLog,
-    Rule::RevisionBehind,
-    Rule::StaleElement,
-    Rule::GSingleRealtime,
-    Rule::GSingleProcess,
-]);
+const STALE_READS: Symptoms = Rules(&[Rule::StaleRead]);
 const LOST_EVENTS: Symptoms = Rules(&[
     Rule::Resumable,
     Rule::Reliable,
@@ -49,12 +40,9 @@ const LOST_EVENTS: Symptoms = Rules(&[
     Rule::Ordered,
     Rule::Bookmarkable,
     Rule::Undelivered,
-    Rule::MissedEvent,
-    Rule::CachesDiffer,
-    Rule::CacheDiverged,
 ]);
 const REPEATED_EVENTS: Symptoms =
-    Rules(&[Rule::Ordered, Rule::Unique, Rule::Resumable, Rule::Bookmarkable, Rule::CacheWentBack]);
+    Rules(&[Rule::Ordered, Rule::Unique, Rule::Resumable, Rule::Bookmarkable]);
 
 /// The known defects.
 pub const DEFECTS: &[Defect] = &[
@@ -194,7 +182,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 38), fixed(5, 0, 22), fixed(6, 0, 2)],
         fix: "#20291, #20290, #20286",
         workaround: None,
-        symptoms: Rules(&[Rule::Bookmarkable, Rule::Resumable, Rule::CacheWentBack]),
+        symptoms: Rules(&[Rule::Bookmarkable, Rule::Resumable]),
         evidence: |it| it.future_watch_began_early(),
     },
     Defect {
@@ -231,7 +219,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("keys-only")),
-        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead, Rule::PairChanged]),
+        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead]),
         evidence: |it| it.only_lacks_leases_of_keys_only_ranges(),
     },
     Defect {
@@ -340,13 +328,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("negative-stream")),
-        symptoms: Rules(&[
-            Rule::WrongReply,
-            Rule::WrongLocalRead,
-            Rule::ImpossiblePair,
-            Rule::GSingle,
-            Rule::GSingleRealtime,
-        ]),
+        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead]),
         evidence: |it| it.streamed_at_a_negative_revision(),
     },
     Defect {
@@ -386,7 +368,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("previous")),
-        symptoms: Rules(&[Rule::PrevKv, Rule::WrongPrevious]),
+        symptoms: Rules(&[Rule::PrevKv]),
         evidence: |it| it.first_events_lack_previous_values(),
     },
     Defect {

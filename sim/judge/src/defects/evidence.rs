@@ -295,11 +295,9 @@ impl<'a> Case<'a> {
         all.filter(move |it| Some(it.op) == op)
     }
 
-    /// Whether a message that the finding is about passes a test. A finding about an informer has
-    /// the time of its watch's end, so there it can be any message.
+    /// Whether a message that the finding is about passes a test.
     fn has_message(&self, test: impl Fn(&Watched) -> bool) -> bool {
-        let is_timed = self.finding.checker == "watch";
-        self.received().filter(|it| !is_timed || it.at == self.finding.at).any(test)
+        self.received().filter(|it| it.at == self.finding.at).any(test)
     }
 
     /// Whether the watch, or another that has shared its stream, passes a test.

@@ -290,7 +290,12 @@ fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
     Ok(Named { kind: entry.name.to_owned(), settings: parser.settings(entry.parameters)? })
 }
 
-const CHECKER: Custom<String> = name(|it| it.word_of("a checker", it.vocabulary.checkers));
+const CHECKER: Custom<String> = name(|parser| {
+    let former = former_names().map(|(name, _)| name).filter(|name| !name.contains('/'));
+    parser.word_of("a checker", parser.vocabulary.checkers).or_else(|unknown| {
+        parser.word_of("a checker", &Vec::from_iter(former)).map_err(|_| unknown)
+    })
+});
 const CHECKERS: Custom<Vec<String>> = custom(
     |parser| if parser.takes("all") { Ok(Vec::new()) } else { Many(CHECKER).parse(parser) },
     |checkers| if checkers.is_empty() { " all".to_owned() } else { Many(CHECKER).print(checkers) },

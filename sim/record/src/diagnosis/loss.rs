@@ -61,7 +61,7 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
 }
 
 /// Whether an operation was acknowledged as having changed keys.
-fn is_change(operation: &Operation) -> bool {
+pub fn is_change(operation: &Operation) -> bool {
     fn changes(txn: &TxnReply) -> bool {
         txn.responses.iter().any(|response| match response {
             TxnOpReply::Range { .. } => false,

@@ -11,14 +11,10 @@ mod waivers;
 
 use std::cmp::Reverse;
 
-use crate::names::Names;
-use crate::words;
-use crate::{Finding, History, Rule, RunRecord, Verdict};
-
 pub use signature::signature;
 
-/// Rules whose two operations show histories that cannot both be true.
-const FORKS: [Rule; 2] = [Rule::SharedRevision, Rule::VersionOrder];
+use crate::names::Names;
+use crate::{Finding, Rule, RunRecord, Verdict, words};
 
 /// A run's failure, as reports show it. Members are named, not given by ID.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +72,6 @@ impl<'a> Diagnosis<'a> {
 /// earliest finding of the rule with the first precedence.
 pub fn rank(run: &mut RunRecord) {
     for findings in [&mut run.findings, &mut run.expected] {
-        findings.extend(divergence(&run.history, findings));
         findings.sort_by_cached_key(|finding| {
             let rule = finding.known_rule();
             let precedence = rule.map_or(usize::MAX, Rule::precedence);
@@ -97,25 +92,6 @@ pub fn rank(run: &mut RunRecord) {
     if let Some(severity) = run.primary().map(|it| it.severity) {
         run.verdict = run.verdict.max(severity.into());
     }
-}
-
-/// Names divergence where the members' states are not recorded, as with real servers: clients saw
-/// members contradict each other, and none contradict itself. Which rules that breaks depends on
-/// the requests that followed, so none of them would name the bug in every run.
-fn divergence(history: &History, findings: &[Finding]) -> Option<Finding> {
-    let forks = || findings.iter().filter(|finding| FORKS.iter().any(|rule| finding.is(*rule)));
-    let is_named = findings.iter().any(|finding| finding.is(Rule::ReplicaDivergence));
-    if is_named || forks().any(|it| it.members.len() < 2) {
-        return None;
-    }
-    let first = forks().min_by_key(|it| it.at)?;
-    let who = faults::members(history, first.members.iter().copied());
-    let text = format!("the answers of {who} contradict each other: {}", first.explanation);
-    Some(Finding {
-        operations: first.operations.clone(),
-        members: first.members.clone(),
-        ..Finding::of(Rule::ReplicaDivergence, text, first.at)
-    })
 }
 
 /// Consequences on one line, naming at most `capacity`: `log/lost-write ×2, watch/reliable and 3

@@ -10,8 +10,7 @@ const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost:
 /// The sentence for a rule that is not built in.
 const UNKNOWN: &str = "A check failed{after}: {why}";
 /// Rules that show a risk to have become harm, the gravest first.
-const HARMS: [Rule; 4] =
-    [Rule::LostWriteInLog, Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
+const HARMS: [Rule; 3] = [Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
 /// Maximum number of characters shown of a request.
 const CALL_CHARS_MAX: usize = 40;
 /// Maximum number of characters shown of an explanation or a process's last words.
@@ -81,8 +80,11 @@ fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         "first" => call(first),
         "last" => call(last),
         "revisions" => match revisions(run, finding) {
+            _ if finding.operations.len() == 1 => {
+                format!("{} has no effect in the committed log", call(first))
+            }
             [Some(from), Some(to)] if to < from => format!("the revision fell from {from} to {to}"),
-            [Some(from), Some(to)] if to == from => {
+            [Some(from), Some(to)] if to == from && last.is_some_and(loss::is_change) => {
                 format!("{} was given revision {to} again", call(last))
             }
             _ => format!("{} does not reflect {}", call(last), call(first)),

@@ -2,12 +2,14 @@
 //! table. Checkers, diagnoses, `detsim list` and the reference read those entries.
 
 mod exemptions;
+mod renamed;
 mod table;
 mod unknown;
 
 use std::fmt;
 
 pub use self::exemptions::{Definition, Exemption, Waiver};
+pub use self::renamed::{current_name, former_names};
 use self::table::ENTRIES;
 pub use self::table::Rule;
 pub use self::unknown::Unknown;
@@ -98,9 +100,7 @@ impl Rule {
 
     /// The rule that a finding names. `None` for one of a user's checker or of a later version.
     pub fn named(checker: &str, name: &str) -> Option<Rule> {
-        // Jepsen's names mean the same in every checker, and in the histories of other tools.
-        let checkers = [checker, "anomalies", "set-full"];
-        checkers.into_iter().flat_map(Rule::of_checker).find(|rule| rule.name() == name)
+        Rule::of_checker(checker).find(|rule| rule.name() == name)
     }
 
     /// Its entry in the table.
@@ -120,8 +120,7 @@ impl Rule {
 
     /// Whether it is checked only in the histories of other tools.
     pub fn is_foreign(self) -> bool {
-        use Rule::{AbortedRead, DuplicateElement, IntermediateRead, NoOrder, UnwrittenValue};
-        matches!(self, NoOrder | DuplicateElement | AbortedRead | IntermediateRead | UnwrittenValue)
+        self == Rule::NoOrder || (Rule::LostElement..=Rule::G2ItemRealtime).contains(&self)
     }
 
     /// Its place in the order of precedence; the lowest comes first. All unmet expectations share

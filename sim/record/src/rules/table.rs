@@ -82,20 +82,13 @@ rules! {
     TokenGivenAgain "restores" / "token-given-again", Safety, Cluster("7.5");
     => "Fencing no longer protects a lock: the same token was given to two holders"
 
-    /// An informer resumes from a revision that the restored cluster has not reached.
-    AheadOfCluster "informers" / "ahead-of-cluster", Safety, Cluster("7.5");
     /// A watch resumes from a revision that the restored cluster has not reached.
     WatchAheadOfCluster "restores" / "watch-ahead-of-cluster", Safety, Cluster("7.5");
     => "A watcher will silently miss changes: {who} accepted {last} from a revision that its \
         cluster has not reached"
 
-    /// An informer resumes from a revision that the restore has marked as compacted.
-    InformerNotRefused "informers" / "not-refused", Safety, Cluster("7.5");
-    => "A cache was not forced to list again: {who} served {last} from a revision before the \
-        restore"
-
-    /// A cache keeps data that the restored cluster does not hold.
-    StaleCache "informers" / "stale-cache", Safety, Cluster("7.5");
+    /// A watch resumes on a restored cluster from a state that this cluster has never had.
+    StaleCache "restores" / "stale-cache", Safety, Cluster("7.5");
     => "A cache kept data of the old cluster that the restored one does not hold"
 
     // What raft promises about disks
@@ -326,62 +319,56 @@ rules! {
 
     // Keys, as clients see them
 
-    /// An acknowledged write is missing from the committed log, or has no effect there.
-    LostWriteInLog "log" / "lost-write", Safety, Linearizability;
-    => "[An acknowledged write was|# acknowledged writes were] lost: {first} has no effect in the \
-        committed log"
+    /// A read returns a value that only a failed or refused request has written (Adya's G1a).
+    AbortedRead "linearizability" / "aborted-read", Safety, Adya;
+    => "A client read a value whose write had failed: {last} saw {first}"
 
-    /// The cluster goes on from a revision before one that it had acknowledged.
+    /// An acknowledged write is missing from the committed log, or from all later reads.
     LostWrite "linearizability" / "lost-write", Safety, Linearizability;
-    => "The cluster forgot changes that it had acknowledged: {revisions}"
+    => "An acknowledged write was lost: {revisions}"
 
-    /// A linearizable read returns an older revision than an operation that preceded it.
+    /// A linearizable read returns a state from before an operation that preceded it.
     StaleRead "linearizability" / "stale-read", Safety, Linearizability;
     => "[A linearizable read|# linearizable reads] returned stale data: {revisions}"
 
-    /// A linearizable read returns a state from before an operation that preceded it.
-    StaleReadInLog "log" / "stale-read", Safety, Linearizability;
-    => "A linearizable read returned stale data: {last} did not see what {first} had written or \
-        read"
-
     /// One write is in the log more than once.
-    DoubleWrite "log" / "double-write", Safety, Linearizability;
+    DoubleWrite "linearizability" / "double-write", Safety, Linearizability;
     => "A write took effect twice: {first} is in the log more than once"
 
     /// A write takes effect although it was reported as failed.
-    FailedWriteApplied "log" / "failed-write-applied", Safety, Linearizability;
+    FailedWriteApplied "linearizability" / "failed-write-applied", Safety, Linearizability;
     => "A write that was reported as failed took effect: {first}"
 
     /// An entry differs from the request that it was made for.
-    AlteredWrite "log" / "altered-write", Safety, Linearizability;
+    AlteredWrite "linearizability" / "altered-write", Safety, Linearizability;
     => "A write was altered before it was committed: the log holds something other than {first}"
 
     /// The log has a write that no client has sent.
-    UnowedWrite "log" / "unowed-write", Safety, Linearizability;
+    UnowedWrite "linearizability" / "unowed-write", Safety, Linearizability;
     => "Data was written that no client had sent"
 
-    /// A write is applied before it was sent.
-    FutureWrite "log" / "future-write", Safety, Linearizability;
-    => "A write was applied before its client had sent it: {first}"
+    /// Two transactions require the same version of a key, and both change it.
+    LostUpdate "linearizability" / "lost-update", Safety, Adya;
+    => "An update was lost: two transactions changed the same version of a key"
+
+    /// A read returns a value that no request has written.
+    UnwrittenValue "linearizability" / "unwritten-value", Safety, Elle;
+    => "A client read a value that nobody had written"
 
     /// A response is not the one that the model gives at its place in the order.
-    WrongReply "linearizability" | "log" / "wrong-reply", Safety, Api("2");
+    WrongReply "linearizability" / "wrong-reply", Safety, Api("2");
     => "The answer to {last} contradicts the writes before it"
 
     /// A response has a wrong previous value.
-    WrongPrevKv "linearizability" | "log" / "wrong-prev-kv", Safety, Api("2");
+    WrongPrevKv "linearizability" / "wrong-prev-kv", Safety, Api("2");
     => "A client was told a wrong previous value, in the answer to {last}"
 
     /// A response has a revision that the writes before it do not explain.
-    WrongRevision "linearizability" | "log" / "wrong-revision", Safety, Api("2");
+    WrongRevision "linearizability" / "wrong-revision", Safety, Api("2");
     => "A client saw a revision that the writes before it do not explain"
 
-    /// A read sees a write that was sent after it had returned.
-    FutureRead "log" / "future-read", Safety, Linearizability;
-    => "A read saw a write that had not been sent yet: {first} saw {last}"
-
     /// The order of the log contradicts the order of requests and responses.
-    RealTimeOrder "log" / "real-time-order", Safety, Linearizability;
+    RealTimeOrder "linearizability" / "real-time-order", Safety, Linearizability;
     => "Operations took effect in an order that contradicts when they were sent and answered"
 
     /// In another tool's history, no order of the operations explains their results.
@@ -409,10 +396,6 @@ rules! {
         unless [StaleLeader];
     => "A lease came back after clients had been told that it was gone"
 
-    /// The keys of one lease are deleted at different revisions.
-    PartialRevoke "leases" / "partial-revoke", Safety, Api("4");
-    => "The keys of one lease were deleted at two different revisions"
-
     /// A key exists after its lease has ended.
     KeysOutliveLease "leases" / "keys-outlive-lease", Safety, Api("4");
     => "A key outlived the lease that it was attached to"
@@ -430,7 +413,7 @@ rules! {
     ForeignKey "leases" / "foreign-key", Safety, Api("4");
     => "A lease listed a key that was never attached to it, in the answer to {last}"
 
-    // Headers, serializable reads, sets and transactions
+    // Headers, serializable reads, and the sets and transactions of other tools
 
     /// Two members answer with the same member ID.
     SharedIdentity "headers" / "shared-identity", Safety, Cluster("3.1");
@@ -440,12 +423,6 @@ rules! {
     HeaderIdentity "headers" / "header-identity", Safety, Cluster("3.1");
     => "{who} changed its member ID or cluster ID though it had kept its data"
 
-    /// Two writes are acknowledged with the same revision.
-    SharedRevision "headers" / "shared-revision", Safety, Api("2.1");
-    => "Two acknowledged writes were given the same revision: {first} and {last}"
-
-    /// A linearizable response has a lower revision than a response that preceded it.
-    RevisionBehind "headers" / "revision-behind", Safety, Api("2.2");
     /// The revision in the responses of one process decreases.
     RevisionWentBack "headers" / "revision-went-back", Safety, Api("2.2");
     => "A client saw the cluster go back in time: {revisions}"
@@ -454,128 +431,53 @@ rules! {
     TermWentBack "headers" / "term-went-back", Safety, Api("2.2");
     => "A client saw the raft term of {who} go back"
 
-    /// A transaction reports a wrong revision for one of its operations.
-    StepRevision "headers" / "step-revision", Safety, Api("2.2");
-    => "A transaction reported a wrong revision for one of its operations: {last}"
-
-    /// One revision of a key has two different contents.
-    PairChanged "headers" / "pair-changed", Safety, Api("2.1");
-    => "Clients saw two different contents for one revision of a key"
-
-    /// A key has versions that cannot follow each other.
-    VersionOrder "headers" / "version-order", Safety, Api("2.1");
-    => "Clients saw versions of a key that cannot follow each other"
-
     /// A refusal has the right message and the wrong gRPC status code.
     StatusCode "headers" / "status-code", Safety, Api("7");
     => "A client was refused with the right message, but with the wrong gRPC status code"
 
-    /// A range's response is impossible in any state of the store.
-    ImpossibleRange "headers" / "impossible-range", Safety, Api("2.1");
-    /// A key-value pair is impossible in any state of the store.
-    ImpossiblePair "headers" / "impossible-pair", Safety, Api("2.1");
-    /// A watch event is impossible in any state of the store.
-    ImpossibleEvent "headers" / "impossible-event", Safety, Api("2.1");
-    => "The answer to {last} on {who} is impossible in any state of the store"
-
-    /// A serializable read returns a revision that was not committed.
-    UncommittedRead "reads" / "uncommitted-read", Safety, Api("9.1");
-    => "A serializable read returned a revision that was not committed: {last} on {who}"
-
-    /// A serializable read returns data that is wrong for its revision.
+    /// The answer to a serializable read fits no committed state that its member can have had.
     WrongLocalRead "reads" / "wrong-local-read", Safety, Api("9.1");
-    => "A serializable read returned data that is wrong for its revision: {last} on {who}"
+    => "A serializable read got a wrong answer: {last} on {who}"
 
-    /// A valid serializable read is refused.
-    WrongRefusal "reads" / "wrong-refusal", Safety, Api("9.1");
-    => "A valid read was refused: {last} on {who}"
-
-    /// An element that was added is missing from a read, and never returns.
-    LostElement "set-full" / "lost-element", Safety, SetFull;
+    /// In another tool's history, an element that was added is missing from all later reads.
+    LostElement "linearizability" / "lost-element", Safety, SetFull;
     => "Data was lost: an element that had been added is missing from later reads"
 
-    /// An element that was added is missing from a read, and returns later.
-    StaleElement "set-full" / "stale-element", Safety, SetFull;
-    => "A read returned stale data: it lacks an element that existed both before and after the \
-        read"
-
-    /// A read of a set returns one element twice.
-    DuplicatedElement "set-full" / "duplicated-element", Safety, SetFull;
     /// In another tool's history, a read returns one element twice.
     DuplicateElement "linearizability" / "duplicate-element", Safety, Elle;
     => "A read returned the same element twice"
 
-    /// Two transactions read the same version of a key, and both change it.
-    LostUpdate "anomalies" / "lost-update", Safety, Adya;
-    => "An update was lost: two transactions changed the same version of a key"
-
-    /// A transaction reads a value whose write has failed.
-    G1a "anomalies" / "G1a", Safety, Adya;
-    /// In another tool's history, a read returns a value that only a failed operation has written.
-    AbortedRead "linearizability" / "aborted-read", Safety, Elle;
-    => "A client read a value whose write had not taken effect"
-
-    /// A transaction reads a value from the middle of another one.
-    G1b "anomalies" / "G1b", Safety, Adya;
     /// In another tool's history, a read returns a value from the middle of another transaction.
     IntermediateRead "linearizability" / "intermediate-read", Safety, Elle;
     => "A client read a value from the middle of another transaction"
 
-    /// A transaction reads a value that nobody has written.
-    GarbageRead "anomalies" / "garbage-read", Safety, Elle;
-    /// In another tool's history, a read returns a value that no operation has written.
-    UnwrittenValue "linearizability" / "unwritten-value", Safety, Elle;
-    => "A client read a value that nobody had written"
-
-    /// Transactions see two values for one revision of a key.
-    WrongValue "anomalies" / "wrong-value", Safety, Elle;
-    => "Clients saw two different values for one revision of a key"
-
-    /// One write appears at two revisions.
-    DuplicateWrite "anomalies" / "duplicate-write", Safety, Elle;
-    => "One write appeared at two different revisions"
-
-    /// Two writes are acknowledged as the same revision of one key.
-    TwoWriters "anomalies" / "two-writers", Safety, Elle;
-    => "Two writes were acknowledged as the same revision of one key"
-
     /// Reads show the same writes in incompatible orders.
-    IncompatibleOrder "anomalies" / "incompatible-order", Safety, Elle;
+    IncompatibleOrder "linearizability" / "incompatible-order", Safety, Elle;
     => "Clients saw the same writes in incompatible orders"
 
     /// A transaction contradicts its own earlier reads or writes.
-    Internal "anomalies" / "internal", Safety, Elle;
+    Internal "linearizability" / "internal", Safety, Elle;
     => "A transaction contradicted its own earlier reads or writes"
 
     /// Write dependencies form a cycle.
-    G0 "anomalies" / "G0", Safety, Adya;
+    G0 "linearizability" / "G0", Safety, Adya;
     /// Write and read dependencies form a cycle.
-    G1c "anomalies" / "G1c", Safety, Adya;
+    G1c "linearizability" / "G1c", Safety, Adya;
     /// Dependencies form a cycle with exactly one anti-dependency.
-    GSingle "anomalies" / "G-single", Safety, Adya;
+    GSingle "linearizability" / "G-single", Safety, Adya;
     /// Dependencies form a cycle with several anti-dependencies.
-    G2Item "anomalies" / "G2-item", Safety, Adya;
+    G2Item "linearizability" / "G2-item", Safety, Adya;
     => "Transactions were not serializable: their reads and writes depend on each other in a \
         cycle"
 
-    /// Like `G0`, where the order of each client's requests closes the cycle.
-    G0Process "anomalies" / "G0-process", Safety, Elle;
-    /// Like `G1c`, where the order of each client's requests closes the cycle.
-    G1cProcess "anomalies" / "G1c-process", Safety, Elle;
-    /// Like `G-single`, where the order of each client's requests closes the cycle.
-    GSingleProcess "anomalies" / "G-single-process", Safety, Elle;
-    /// Like `G2-item`, where the order of each client's requests closes the cycle.
-    G2ItemProcess "anomalies" / "G2-item-process", Safety, Elle;
-    => "Transactions took effect in a different order than their client had sent them"
-
     /// Like `G0`, where the order in real time closes the cycle.
-    G0Realtime "anomalies" / "G0-realtime", Safety, Elle;
+    G0Realtime "linearizability" / "G0-realtime", Safety, Elle;
     /// Like `G1c`, where the order in real time closes the cycle.
-    G1cRealtime "anomalies" / "G1c-realtime", Safety, Elle;
+    G1cRealtime "linearizability" / "G1c-realtime", Safety, Elle;
     /// Like `G-single`, where the order in real time closes the cycle.
-    GSingleRealtime "anomalies" / "G-single-realtime", Safety, Elle;
+    GSingleRealtime "linearizability" / "G-single-realtime", Safety, Elle;
     /// Like `G2-item`, where the order in real time closes the cycle.
-    G2ItemRealtime "anomalies" / "G2-item-realtime", Safety, Elle;
+    G2ItemRealtime "linearizability" / "G2-item-realtime", Safety, Elle;
     => "Transactions were not strictly serializable: one took effect before another that had \
         already returned"
 
@@ -682,63 +584,9 @@ rules! {
         unless DELAYED, [SlowReader];
     => "A watcher that requires a leader was not told that {who} had none"
 
-    /// Two clients hold one lock at the same revision.
-    TwoHolders "locks" / "two-holders", Safety, Api("10.2");
-    => "Two clients held the same lock at once"
-
-    /// Two clients lead one election at the same revision.
-    TwoLeaders "elections" / "two-leaders", Safety, Api("10.2");
-    => "Two clients led the same election at once"
-
-    /// A write that is fenced by a lock succeeds after that lock was lost.
-    StaleFencedWrite "locks" / "stale-fenced-write", Safety, Api("10.2");
-    => "A client wrote under a lock that it no longer held"
-
-    /// An observer receives a value that no leader has proclaimed, or values out of order.
-    WrongObservation "elections" / "wrong-observation", Safety, Api("10.3");
-    => "An observer was told of a wrong leader: {last} on {who}"
-
-    /// A client proclaims a value after it has lost the leadership.
-    StaleProclaim "elections" / "stale-proclaim", Safety, Api("10.3");
-    => "A client proclaimed a value in an election that it no longer led"
-
-    /// A contender's key is seen again after its deletion.
-    CameBack "locks" | "elections" / "came-back", Safety, Api("10.1");
-    => "A client held a lock or led an election again with a key that had been deleted"
-
-    /// Two contenders have the same fencing token.
-    SharedToken "locks" | "elections" / "shared-token", Safety, Api("10.1");
-    /// An owner's fencing token is lower than that of an earlier owner.
-    TokenWentBack "locks" | "elections" / "token-went-back", Safety, Api("10.1");
-    => "Fencing no longer protects a lock or an election: a new holder's token was not higher \
-        than the previous one"
-
-    /// A page of a list has data from after the revision of the list.
-    PageFromFuture "informers" / "page-from-future", Safety, Api("12");
-    /// The keys on the pages of a list do not ascend.
-    PagesOutOfOrder "informers" / "pages-out-of-order", Safety, Api("12");
-    => "A paginated list was not one consistent state: {last} on {who}"
-
-    /// An event implies an earlier change that the cache has not received.
-    MissedEvent "informers" / "missed-event", Safety, Api("12");
-    /// An event's previous value is not the cached one.
-    WrongPrevious "informers" / "wrong-previous", Safety, Api("12");
-    => "A cache missed a change: an event of {last} on {who} does not follow from the cached \
-        value"
-
-    /// A list or an event takes a cache back to an older revision.
-    CacheWentBack "informers" / "went-back", Safety, Api("12");
-    => "A cache went back to an older revision"
-
-    /// A cache differs from the store at the same revision.
-    CacheDiverged "informers" / "diverged", Safety, Api("12");
-    /// Two caches differ at the same revision.
-    CachesDiffer "informers" / "caches-differ", Safety, Api("12");
-    => "A cache that follows a watch holds wrong data"
-
     /// The `Lock` or `Election` service names an owner whose key is not the oldest, or leaves a key
     /// that it has released.
-    WrongOwner "log" / "wrong-owner", Safety, Api("10.2");
+    WrongOwner "log" | "answers" / "wrong-owner", Safety, Api("10.2");
     => "The lock or election service gave an answer that its keys contradict, to {last}"
 
     // Any other answer
@@ -967,7 +815,7 @@ rules! {
     => "A watcher never got an acknowledged change: {last} on {who}"
 
     /// An observer does not receive a value that the leader has proclaimed.
-    Unobserved "elections" / "unobserved", Liveness, Api("10.3"),
+    Unobserved "responsiveness" / "unobserved", Liveness, Api("10.3"),
         unless DELAYED, [DeadConnection];
     => "An election's observer did not receive a value that the leader had proclaimed: {last} on \
         {who}"
@@ -992,16 +840,6 @@ rules! {
     ProgressUnanswered "watch" / "progress-unanswered", Liveness, Api("3.8"),
         unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, FutureRevision];
     => "A watcher's progress requests were not answered: {last} on {who}"
-
-    /// An informer does not list again after the restored cluster has refused its watch.
-    NotListedAgain "informers" / "not-listed-again", Liveness, Cluster("7.5"),
-        unless [Unhealed];
-    => "A cache stayed out of date: its client did not list again when its watch was refused"
-
-    /// A cache still lacks an acknowledged change when the cluster has recovered.
-    NotConverged "informers" / "not-converged", Liveness, Api("12"),
-        unless [DeadConnection, SlowReader];
-    => "A cache stayed out of date: it never got an acknowledged change"
 
     // Applications on another simulator
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{MemberIndex, OpId, Time};
+use crate::{MemberIndex, OpId, Time, current_name};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ impl Policy {
 
     /// Whether the script asks for the checker with this name.
     pub fn checks(&self, checker: &str) -> bool {
-        self.checkers.iter().any(|name| name == checker || name == Policy::ALL)
+        self.checkers.iter().any(|name| current_name(name) == checker || name == Policy::ALL)
     }
 
     /// Whether the known defect with this name is neither avoided nor accepted.

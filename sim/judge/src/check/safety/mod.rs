@@ -1,17 +1,13 @@
 //! Checkers of what clients saw: no response or event may contradict etcd's guarantees.
 
-pub(super) mod anomalies;
 pub(super) mod answers;
 pub(super) mod apps;
 pub(super) mod authorization;
 pub(super) mod headers;
-pub(super) mod informers;
 pub(super) mod leases;
 pub(super) mod linearizability;
 pub(super) mod monitoring;
-pub(super) mod mutual_exclusion;
 pub(super) mod reads;
 pub(super) mod restores;
-pub(super) mod set_full;
 pub(super) mod uninterrupted;
 pub(super) mod watch;

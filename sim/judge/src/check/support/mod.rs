@@ -21,3 +21,4 @@ pub(crate) mod real_time;
 pub(super) mod replay;
 pub(crate) mod steps;
 pub(super) mod unrecorded;
+pub(super) mod writes;

@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Body, Call, Compare, DeleteRange, History, KeyValue, Operation, Operator, Outcome, Put,
-    Range, RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, Compare, DeleteRange, History, KeyValue, Operation, Operator, Put, Range,
+    RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use super::completion::{Completion, completion};
-use super::unrecorded::is_partial;
 use crate::model::Span;
 
 /// One step of an answered operation, with the revision in its header.
@@ -341,14 +340,6 @@ impl<'a> DeletableKeys<'a> {
     }
 }
 
-/// Whether replies record all revisions and versions. Imported histories may not.
-pub(crate) fn is_recorded(history: &History) -> bool {
-    history.operations.iter().all(|operation| match &operation.outcome {
-        Some(Outcome::Ok(reply)) => !is_partial(&reply.body),
-        _ => true,
-    })
-}
-
 /// The elements of a value that is a list: `[3 1 4]`.
 pub(crate) fn list(value: &Blob) -> Option<Vec<&[u8]>> {
     Some(items(value)?.collect())
@@ -358,42 +349,4 @@ pub(crate) fn list(value: &Blob) -> Option<Vec<&[u8]>> {
 pub(crate) fn items(value: &Blob) -> Option<impl Iterator<Item = &[u8]>> {
     let inner = value.0.strip_prefix(b"[")?.strip_suffix(b"]")?;
     Some(inner.split(|byte| *byte == b' ').filter(|element| !element.is_empty()))
-}
-
-/// The keys that a workload has declared as append-only lists, unless another client may have
-/// deleted or overwritten them.
-pub(crate) fn growing_lists<'a>(
-    history: &'a History,
-    mortal: &DeletableKeys<'_>,
-) -> BTreeSet<&'a Blob> {
-    let is_growth = |attempt: &Attempt<'_>| {
-        let Attempt { put, guards, .. } = attempt;
-        let is_guard = |guard: &Compare| guard.key == put.key && compared_version(guard).is_some();
-        history.lists.iter().any(|prefix| put.key.0.starts_with(prefix.as_bytes()))
-            && guards.iter().any(is_guard)
-            && !put.ignore_value
-            && items(&put.value).is_some()
-    };
-    let mut lists = BTreeSet::new();
-    each_effective_attempt(history, |attempt| {
-        if is_growth(&attempt) {
-            lists.insert(&attempt.put.key);
-        }
-    });
-    if !lists.is_empty() {
-        each_effective_attempt(history, |attempt| {
-            if !is_growth(&attempt) {
-                lists.remove(&attempt.put.key);
-            }
-        });
-    }
-    lists.retain(|key| !mortal.holds(key));
-    lists
-}
-
-/// Puts of all operations that may have had an effect.
-fn each_effective_attempt<'a>(history: &'a History, mut visit: impl FnMut(Attempt<'a>)) {
-    for operation in history.operations.iter().filter(|operation| !had_no_effect(operation)) {
-        each_attempt(&operation.call, &mut visit);
-    }
 }

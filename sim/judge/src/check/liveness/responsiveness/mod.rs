@@ -6,6 +6,7 @@
 //! black-box: a "too large" or "no space" error must be plausible for the data that was sent.
 
 mod growth;
+mod observers;
 #[cfg(test)]
 pub(super) mod tests;
 mod transfers;
@@ -32,6 +33,7 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Responsiveness);
     refusals(history, health, &mut report);
+    observers::check(history, health, &mut report);
     if !history.apps.is_empty() {
         report.not_checked(
             "how soon applications get answers and events: they set their own deadlines, and read \

@@ -72,19 +72,12 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         Body::AuthStatus { is_enabled: _, revision: _ } | Body::Names(_) | Body::Permissions(_) => {
             Ok(())
         }
-        // `log`, `locks` and `elections` decide whether it is the owner.
+        // `log` and `owners` decide whether it is the owner.
         Body::Acquired { key, create_revision } => {
             acquired(known, operation, key, *create_revision)
         }
         Body::Leader(kv) => pair(known, kv),
-        Body::Observed(all) => all.iter().try_for_each(|Observation { at: _, revision, kv }| {
-            require!(
-                kv.mod_revision <= *revision,
-                "it shows a key of revision {} at revision {revision}",
-                kv.mod_revision
-            );
-            exists(known, operation, *revision).and(pair(known, kv))
-        }),
+        Body::Observed(all) => observed(known, operation, all),
         Body::MoveLeader => moved_leader(known, operation),
         // `monitoring` has the pages.
         Body::Page(_) | Body::Metrics(_) | Body::Hash(_) => Ok(()),
@@ -163,6 +156,24 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
         "it shows revision {revision}, which did not exist then"
     );
     Ok(())
+}
+
+/// An observer learns of each leader, and of each of its values, at most once and in order
+/// (contract-api.md, section 10.3).
+fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
+    let position = |it: &Observation| (it.kv.create_revision, it.kv.mod_revision);
+    require!(
+        all.is_sorted_by(|one, next| position(one) < position(next)),
+        "it shows a leader or a value that is no newer than the one before"
+    );
+    all.iter().try_for_each(|Observation { at: _, revision, kv }| {
+        require!(
+            kv.mod_revision <= *revision,
+            "it shows a key of revision {} at revision {revision}",
+            kv.mod_revision
+        );
+        exists(known, operation, *revision).and(pair(known, kv))
+    })
 }
 
 fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {

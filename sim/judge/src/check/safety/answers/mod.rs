@@ -9,6 +9,7 @@ mod errors;
 mod fields;
 mod known;
 mod members;
+mod owners;
 mod waits;
 
 use detsim_record::{CheckReport, History, Operation, Rule};
@@ -92,6 +93,9 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
                 );
             }
         }
+    }
+    if known.log.is_none() {
+        owners::check(known.history, &mut report);
     }
     report.summarize(Rule::WrongField, "responses checked field by field");
     report.summarize(Rule::FalseError, "errors checked for what they assert");

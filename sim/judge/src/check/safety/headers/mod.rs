@@ -1,12 +1,9 @@
-//! Checks the ids, term and revision in response headers, and the revisions and version of every
-//! key-value pair returned.
+//! Checks what the model of keys does not know about responses: the IDs and the term in their
+//! headers, and the status codes of refusals.
 //!
-//! Within one process, revision and term never decrease. A member's cluster id and member id stay
-//! the same, even across restarts, unless its disk was wiped. No two members report the same id. A
-//! linearizable operation never returns a revision older than one returned before it was invoked,
-//! and no two writes share a revision. A refusal has the status code that etcd gives it.
+//! Within one process, revision and term never decrease. A member keeps its cluster ID and its
+//! member ID for as long as it keeps its data, and no two members have the same.
 
-mod pairs;
 #[cfg(test)]
 mod tests;
 
@@ -16,26 +13,18 @@ use detsim_record::{
     Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Rule, Time,
 };
 
-use crate::check::Checker;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::ascending::Ascending;
 use crate::check::support::describe;
-use crate::check::support::steps::{Step, is_recorded, taken};
+use crate::check::support::real_time::HighestRevisions;
+use crate::check::{Checker, obligations};
 use crate::model::{NOT_PRIMARY, Refusal, with_code};
 
 /// An operation that was answered, with the header of its reply.
 type Answered<'a> = (&'a Operation, Header);
 
-/// Checks headers against each other, and pairs against headers and each other.
+/// Checks headers against each other.
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::Headers);
-    if !is_recorded(history) {
-        report.not_checked(
-            "response headers and key-value pairs: the history does not record all of them",
-        );
-        return report.finish();
-    }
     let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
     for member in history.members.indices() {
         let of_member = answered.iter().copied().filter(|(op, _)| op.member == member);
@@ -51,9 +40,6 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
         );
     }
     identities(history, &answered, &mut report);
-    never_behind(&answered, &mut report);
-    revisions(&answered, &mut report);
-    pairs::check(history, &mut report);
     status_codes(history, &mut report);
     report.finish()
 }
@@ -153,145 +139,25 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
 /// Checks that a reply's revision and term are at least those of every reply received before its
 /// request was invoked.
 fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
-    let of_member = life.iter().copied().filter(|(op, _)| has_member_revision(&op.call));
-    let by_start: Vec<Answered<'_>> = of_member.collect();
-    let mut newest: Option<(&Operation, i64)> = None;
-    let mut latest: Option<(&Operation, u64)> = None;
-    replay(&by_start, |moment| match moment {
-        Moment::Arrived((earlier, seen)) => {
-            if newest.is_none_or(|(_, revision)| seen.revision > revision) {
-                newest = Some((earlier, seen.revision));
-            }
-            if latest.is_none_or(|(_, term)| seen.raft_term > term) {
-                latest = Some((earlier, seen.raft_term));
-            }
-        }
-        Moment::Requested((operation, header)) => {
-            let went_back = |what: &str, from: String, to: String, earlier: &Operation| {
-                format!(
-                    "{} went back from {what} {from}, in its answer to {}, to {to}, in its answer \
-                     to {}",
-                    describe::member(history, operation.member),
-                    describe::operation(earlier),
-                    describe::operation(operation)
-                )
+    let own = life.iter().filter(|(operation, _)| has_member_revision(&operation.call));
+    let mut check = |rule, field: &str, value: fn(&Header) -> i64| {
+        let shown = own.clone().map(|(operation, header)| (value(header), *operation));
+        let highest = HighestRevisions::of(shown.clone().collect());
+        for (to, later) in shown {
+            let Some((from, earlier)) = highest.before(later).filter(|(from, _)| to < *from) else {
+                continue;
             };
-            if let Some((earlier, revision)) = newest.filter(|(_, seen)| header.revision < *seen) {
-                let (from, to) = (revision.to_string(), header.revision.to_string());
-                let text = went_back("revision", from, to, earlier);
-                report.find(Rule::RevisionWentBack, Evidence::of(&[earlier, operation]), text);
-            }
-            if let Some((earlier, term)) = latest.filter(|(_, seen)| header.raft_term < *seen) {
-                let (from, to) = (term.to_string(), header.raft_term.to_string());
-                let text = went_back("term", from, to, earlier);
-                report.find(Rule::TermWentBack, Evidence::of(&[earlier, operation]), text);
-            }
+            let text = format!(
+                "{} went back from {field} {from}, in its answer to {}, to {to}, in its answer to {}",
+                describe::member(history, later.member),
+                describe::operation(earlier),
+                describe::operation(later)
+            );
+            report.find(rule, Evidence::of(&[earlier, later]), text);
         }
-    });
-}
-
-/// An event of `replay`.
-enum Moment<'a> {
-    Arrived(Answered<'a>),
-    Requested(Answered<'a>),
-}
-
-/// Visits invocations in time order, each after all replies that arrived before it.
-fn replay<'a>(answered: &[Answered<'a>], mut visit: impl FnMut(Moment<'a>)) {
-    let (mut by_start, mut by_end) = (answered.to_vec(), answered.to_vec());
-    by_start.sort_by_cached_key(|(operation, _)| operation.invocation());
-    by_end.sort_by_cached_key(|(operation, _)| operation.completion());
-    let mut ended = by_end.into_iter().peekable();
-    for (operation, header) in by_start {
-        while let Some(earlier) = ended.next_if(|(e, _)| e.precedes(operation)) {
-            visit(Moment::Arrived(earlier));
-        }
-        visit(Moment::Requested((operation, header)));
-    }
-}
-
-/// Checks that a linearizable operation returns at least the newest revision returned before its
-/// invocation, and a higher one if it changes keys.
-fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
-    let mut newest: BTreeMap<u64, (i64, &Operation)> = BTreeMap::new();
-    let mut held = 0;
-    replay(answered, |moment| match moment {
-        Moment::Arrived((operation, header)) => {
-            let entry = newest.entry(header.cluster_id).or_insert((header.revision, operation));
-            if header.revision > entry.0 {
-                *entry = (header.revision, operation);
-            }
-        }
-        Moment::Requested((operation, header)) => {
-            if !operation.call.is_mutation() && !operation.call.is_linearizable_read() {
-                return;
-            }
-            held += 1;
-            let least = i64::from(is_change(operation));
-            let Some(&(revision, earlier)) = newest.get(&header.cluster_id) else { return };
-            if header.revision < revision + least {
-                let text = format!(
-                    "{} is answered from revision {}, although {} had seen revision {revision} \
-                     before",
-                    describe::operation(operation),
-                    header.revision,
-                    describe::operation(earlier)
-                );
-                report.find(Rule::RevisionBehind, Evidence::of(&[earlier, operation]), text);
-            }
-        }
-    });
-    report.checked(
-        obligations::REVISIONS,
-        held,
-        "linearizable answers checked against the newest revision returned earlier",
-    );
-}
-
-/// Whether an answered operation changed keys.
-fn is_change(operation: &Operation) -> bool {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) => taken(&operation.call, reply).steps.iter().any(Step::is_change),
-        _ => false,
-    }
-}
-
-/// Checks that every change gets its own revision. In a transaction, steps before the first change
-/// must report the previous revision, and all others the new one.
-fn revisions(answered: &[Answered<'_>], report: &mut Report) {
-    let mut takers: Ascending<&Operation> = Ascending::default();
-    for &(operation, header) in answered {
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        let steps = taken(&operation.call, reply).steps;
-        let change = steps.iter().position(Step::is_change);
-        if change.is_some() {
-            let revision = header.revision.cast_unsigned();
-            let taker = *takers.first(header.cluster_id, revision, operation);
-            if taker.id != operation.id {
-                let text = format!(
-                    "{} and {} both wrote revision {}",
-                    describe::operation(taker),
-                    describe::operation(operation),
-                    header.revision
-                );
-                report.find(Rule::SharedRevision, Evidence::of(&[taker, operation]), text);
-            }
-        }
-        for (at, step) in steps.iter().enumerate() {
-            let is_before = change.is_some_and(|change| at < change);
-            let due = header.revision - i64::from(is_before);
-            if step.revision() != due {
-                let text = format!(
-                    "{}: operation {} of the transaction reports revision {} instead of {due}",
-                    describe::operation(operation),
-                    at + 1,
-                    step.revision()
-                );
-                report.find(Rule::StepRevision, Evidence::of(&[operation]), text);
-                break;
-            }
-        }
-    }
+    };
+    check(Rule::RevisionWentBack, "revision", |header| header.revision);
+    check(Rule::TermWentBack, "term", |header| header.raft_term.cast_signed());
 }
 
 /// Whether the header's revision is the member's own: lease requests are forwarded to the leader,

@@ -46,8 +46,6 @@ pub(super) struct Life<'a> {
     pub until: Time,
     pub ends: Vec<End<'a>>,
     pub signs: Vec<LeaseObservation<'a>>,
-    /// The revisions at which its id means this grant and no other. Empty if they are not known.
-    pub revisions: std::ops::Range<i64>,
     /// The TTLs in seconds with which the id was granted before.
     pub earlier_ttls_s: Vec<i64>,
 }
@@ -84,7 +82,6 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
             let next = granted.get(index + 1).copied();
             let ttl = Duration::from_secs(ttl_s.max(0) as u64);
             lives.push(Life {
-                revisions: revisions(granted, index),
                 earlier_ttls_s: ttls_s.clone(),
                 ..life(*id, ttl, operation, next, &about)
             });
@@ -92,18 +89,6 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
         }
     }
     lives
-}
-
-/// The revisions between one of an id's grants and the next. A grant makes no revision, so the one
-/// in its header may belong to either lease.
-fn revisions(granted: &[&Operation], index: usize) -> std::ops::Range<i64> {
-    let revision = |grant: &&Operation| grant.reply().map(|reply| reply.header.revision);
-    let all: Option<Vec<i64>> = granted.iter().map(revision).collect();
-    let Some(all) = all.filter(|_| granted.is_sorted_by(|one, next| one.precedes(next))) else {
-        return 0..0;
-    };
-    let first = if index == 0 { i64::MIN } else { all[index] + 1 };
-    first..all.get(index + 1).copied().unwrap_or(i64::MAX)
 }
 
 /// Grants that were acknowledged or may have taken effect, by lease id, in invocation order.
@@ -169,7 +154,6 @@ fn life<'a>(
         until,
         ends,
         signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
-        revisions: 0..0,
         earlier_ttls_s: Vec::new(),
     }
 }

@@ -1,6 +1,6 @@
 //! Checks leases. A lease does not expire until its TTL has passed since the last acknowledged
-//! renewal; it expires within a bound once a leader can serve; it never comes back; its keys are
-//! deleted with it in one revision; and its reported TTL is correct.
+//! renewal; it expires within a bound once a leader can serve; it never comes back; and its
+//! reported TTL is correct. The model of keys requires that its keys are deleted with it.
 //!
 //! Each grant counts as a separate lease, and each leader has its own deadline for it (`terms`).
 //! The earliest legal expiry is measured from a renewal's invocation, and the latest from its
@@ -11,7 +11,6 @@
 
 mod clocks;
 mod expiry;
-mod keys;
 mod life;
 mod lists;
 mod logged;
@@ -28,17 +27,16 @@ use detsim_record::{
 
 use self::clocks::Clocks;
 pub use self::expiry::abandoned_leases;
-use self::keys::Keys;
 use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
-use crate::check::Checker;
 use crate::check::health::{Health, Needs};
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
+use crate::check::support::steps::attempts;
+use crate::check::{Checker, obligations};
 use crate::model::Refusal;
 
 /// Checks every lease.
@@ -64,7 +62,7 @@ pub(in crate::check) fn check(
     }
     lists::add_ends(history, &mut lives);
     let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
-    let attachments = keys::attachments(history);
+    let attachments = attachments(history);
     let (mut renewals, mut ends) = (0, 0);
     for life in &lives {
         renewals += life.renewals.len();
@@ -83,8 +81,6 @@ pub(in crate::check) fn check(
     report
         .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
 
-    let keys = Keys::of(history);
-    keys.check(&lives, &mut report);
     report.finish()
 }
 
@@ -324,3 +320,10 @@ fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
 
 /// Observations by lease id.
 type Signs<'a> = BTreeMap<i64, Vec<LeaseObservation<'a>>>;
+
+/// The keys that puts attached to leases, in whichever branch, with whatever outcome.
+fn attachments(history: &History) -> BTreeSet<(i64, &Blob)> {
+    let puts =
+        history.operations.iter().flat_map(|it| attempts(&it.call)).map(|attempt| attempt.put);
+    puts.filter(|put| put.lease != 0).map(|put| (put.lease, &put.key)).collect()
+}

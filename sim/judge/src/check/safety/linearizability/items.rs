@@ -220,7 +220,7 @@ fn impossible(operation: &Operation, text: &str) -> Violation {
 }
 
 /// The range of revisions that the reply allows for the state before the operation.
-fn met(reply: &Reply) -> (i64, i64) {
+pub(super) fn met(reply: &Reply) -> (i64, i64) {
     let after = reply.header.revision;
     let before = match &reply.body {
         _ if after == UNRECORDED => return (i64::MIN, i64::MAX),

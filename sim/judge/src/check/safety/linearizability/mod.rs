@@ -1,11 +1,11 @@
 //! Linearizability of keys and leases: every acknowledged operation took effect once, at one moment
 //! between its invocation and its return, with exactly the reply that the model gives.
 //!
-//! The raft log is tried first as a witness, and is accepted only if every reply and interval is
-//! consistent with it. If there is no log, or it is contradicted, a search over the history alone
-//! decides; if the search exhausts its step budget, the verdict is undecided. Contradictions of the
-//! log itself are white-box findings and get their own report.
+//! One pass compares every answer with the model, in one order. That is the order of the raft log
+//! if the run has one, and otherwise one that a search finds. If the search runs out of steps, the
+//! run is undecided. `anomalies` then names what the pass has found, as Jepsen would.
 
+mod anomalies;
 pub(in crate::check) mod calls;
 mod items;
 mod observed;
@@ -31,69 +31,49 @@ use crate::check::obligations;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::model::Model;
 
-/// The search budget per operation when the log has already shown wrong replies.
+/// The search budget per operation of the search for the longest order.
 const STEPS_PER_OPERATION: u64 = 200;
 /// The floor of that reduced budget.
 const STEPS_MIN: u64 = 200_000;
 
-/// Both reports, and the order of effects for the other checkers if one is known.
+/// The report, and the order of effects for the other checkers.
 pub(in crate::check) struct Outcome {
-    /// Black box: the verdict on the history.
-    pub linearizability: CheckReport,
-    /// White box: the log against the history.
-    pub log: CheckReport,
-    /// The order of effects.
+    pub report: CheckReport,
+    /// `None` if no order is known.
     pub timeline: Option<Timeline>,
+    /// Why the raft log does not give the order, if it does not.
+    pub without_log: Option<String>,
 }
 
-/// Checks a history, with the log as witness where there is one.
+/// Checks a history, in the order of its log if there is one.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
     steps: u64,
 ) -> Outcome {
     let mut report = Report::new(Checker::Linearizability);
-    let mut log = Report::new(Checker::Log);
     uncovered(history, &mut report);
-    let witness_result = match internals.map(|internals| witness::verify(history, internals)) {
-        None => Err("this world records no internal state".to_owned()),
-        Some(witness_result) => witness_result,
+    let internals = internals.ok_or("this world records no internal state".to_owned());
+    let logged = internals.and_then(|internals| witness::verify(history, internals));
+    let without_log = logged.as_ref().err().cloned();
+    let mut violations = regressions::find(history);
+    let timeline = match logged {
+        Ok(logged) => {
+            let what = match logged.violations.len() + violations.len() {
+                0 => "operations linearizable in the order of the raft log",
+                _ => "operations checked in the order of the raft log",
+            };
+            report.checked(obligations::ORDER, logged.placed, what);
+            report.checked(obligations::WITNESS, logged.entries, "log entries");
+            violations.extend(logged.violations);
+            Some(logged.timeline)
+        }
+        Err(_) => by_search(history, steps, &mut violations, &mut report),
     };
-    log.count(obligations::LOG_ORDER, witness_result.as_ref().map_or(0, |result| result.placed));
-    let timeline = match witness_result {
-        Ok(witness_result) if witness_result.violations.is_empty() => {
-            report.checked(
-                obligations::ORDER,
-                witness_result.placed,
-                "operations linearizable in the order of the raft log",
-            );
-            log.checked(
-                obligations::WITNESS,
-                witness_result.entries,
-                "log entries consistent with every reply",
-            );
-            Some(witness_result.timeline)
-        }
-        Ok(witness_result) => {
-            log.checked(
-                obligations::WITNESS,
-                witness_result.entries,
-                "log entries checked against replies",
-            );
-            for violation in witness_result.violations {
-                log.violation(violation);
-            }
-            // A violation is already known, so limit the search to about the cost of the run.
-            let enough = history.operations.len() as u64 * STEPS_PER_OPERATION;
-            let steps = steps.min(enough.max(STEPS_MIN));
-            by_search(history, steps, &mut report).or(Some(witness_result.timeline))
-        }
-        Err(reason) => {
-            log.not_checked(format!("whether the raft log matches the history: {reason}"));
-            by_search(history, steps, &mut report)
-        }
-    };
-    Outcome { linearizability: report.finish(), log: log.finish(), timeline }
+    if timeline.is_none() || !violations.is_empty() {
+        anomalies::name(history, violations).into_iter().for_each(|found| report.violation(found));
+    }
+    Outcome { report: report.finish(), timeline, without_log }
 }
 
 /// The longest legal order of a history that is not linearizable, without the expiries of leases.
@@ -128,8 +108,13 @@ pub(in crate::check) enum Decision {
     Undecided,
 }
 
-/// Decides by search, without the log, and reports the result.
-fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timeline> {
+/// Decides by search, unless `violations` already show that there is no order.
+fn by_search(
+    history: &History,
+    steps: u64,
+    violations: &mut Vec<Violation>,
+    report: &mut Report,
+) -> Option<Timeline> {
     let items = items(history);
     let count = items.required.len();
     if history.automatic_compaction_since().is_some() {
@@ -137,7 +122,8 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             "whether a revision was compacted: only the raft log shows automatic compactions",
         );
     }
-    match decide(history, &items, steps) {
+    let is_decided = !violations.is_empty();
+    match if is_decided { Decision::Violated(Vec::new()) } else { decide(history, &items, steps) } {
         Decision::Linearizable(timeline) => {
             report.checked(obligations::ORDER, count, "operations linearizable by search");
             let open = format!(
@@ -149,11 +135,9 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             }
             timeline.map(|timeline| *timeline)
         }
-        Decision::Violated(violations) => {
+        Decision::Violated(found) => {
             report.checked(obligations::ORDER, count, "operations checked for linearizability");
-            for violation in violations {
-                report.violation(violation);
-            }
+            violations.extend(found);
             None
         }
         Decision::Undecided => {
@@ -171,10 +155,6 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
 fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     if !items.impossible.is_empty() {
         return Decision::Violated(items.impossible.clone());
-    }
-    let regressions = regressions::find(history, &items.required);
-    if !regressions.is_empty() {
-        return Decision::Violated(regressions);
     }
     let observed = Observed::of(history);
     let model = || Model::of(history);

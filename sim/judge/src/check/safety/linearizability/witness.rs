@@ -5,7 +5,7 @@
 //! Writes are placed in log order. A read, or a request refused without an entry, goes into the
 //! first gap between entries where the state matches its outcome and that follows all operations
 //! that returned before its invocation. The first such gap is always optimal. If there is none, the
-//! claim is refuted, and the search decides whether another order exists.
+//! answer is wrong.
 
 use std::cmp::Reverse;
 
@@ -196,7 +196,7 @@ impl<'a> Pass<'a> {
                     describe::operation(operation),
                     entry.index
                 );
-                self.violate(Rule::FutureWrite, &[operation], text);
+                self.violate(Rule::RealTimeOrder, &[operation], text);
             }
         }
         for operation in &self.history.operations {
@@ -208,7 +208,7 @@ impl<'a> Pass<'a> {
                     "{} was acknowledged but is not in the log",
                     describe::operation(operation)
                 );
-                self.violate(Rule::LostWriteInLog, &[operation], text);
+                self.violate(Rule::LostWrite, &[operation], text);
             }
         }
     }
@@ -307,7 +307,7 @@ impl<'a> Pass<'a> {
                     describe::operation(operation),
                     entry.index
                 );
-                self.violate(Rule::LostWriteInLog, &[operation], text);
+                self.violate(Rule::LostWrite, &[operation], text);
             }
             return;
         };
@@ -518,14 +518,14 @@ impl<'a> Pass<'a> {
         let early_text = describe::operation(early);
         let (rule, text) = match (is_read(early), is_read(late)) {
             (true, _) => (
-                Rule::StaleReadInLog,
+                Rule::StaleRead,
                 format!(
                     "{early_text} does not see {late_text}, which had returned {gap} before the \
                      read was invoked"
                 ),
             ),
             (false, true) => (
-                Rule::FutureRead,
+                Rule::RealTimeOrder,
                 format!(
                     "{late_text} sees {early_text}, which was invoked {gap} after the read had \
                      returned"

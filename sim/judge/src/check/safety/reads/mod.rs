@@ -12,7 +12,6 @@ use detsim_record::{
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::agreement::disagreement;
 use crate::check::support::describe;
@@ -37,7 +36,7 @@ pub(in crate::check) fn check(
                 local_read(operation, (timeline, floors.before(operation)), &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
-            report.checked(obligations::LOCAL_READS, reads.len(), &what);
+            report.checked(&[Rule::WrongLocalRead], reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
             "the results of serializable reads ({}): no linearization is known",
@@ -54,7 +53,7 @@ fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Rep
         Some(Outcome::Ok(reply)) => answered(operation, reply, known),
         Some(Outcome::Fail(text)) => Refusal::from_text(text)
             .and_then(|refusal| refused(operation, refusal, known))
-            .map(|text| (Rule::WrongRefusal, text)),
+            .map(|text| (Rule::WrongLocalRead, text)),
         _ => None,
     };
     if let Some((rule, text)) = mismatch {
@@ -70,13 +69,13 @@ fn answered(
 ) -> Option<(Rule, String)> {
     let revision = reply.header.revision;
     match timeline.earliest_time(revision) {
-        None => return Some((Rule::UncommittedRead, format!("revision {revision} never existed"))),
+        None => return Some((Rule::WrongLocalRead, format!("revision {revision} never existed"))),
         Some(earliest_time) if earliest_time > operation.completed => {
             let text = format!(
                 "it returned revision {revision} at least {} before that revision existed",
                 detsim_record::words::duration(earliest_time.0 - operation.completed.0)
             );
-            return Some((Rule::UncommittedRead, text));
+            return Some((Rule::WrongLocalRead, text));
         }
         Some(_) => {}
     }

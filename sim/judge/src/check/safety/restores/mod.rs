@@ -13,11 +13,10 @@ mod watches;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, History, Imported, Internals, OpId, Operation,
-    Outcome, Reply, Restored, Rule, ServerProcess, Time,
+    Body, Call, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Outcome,
+    Reply, Restored, Rule, ServerProcess, Time,
 };
 
-use super::mutual_exclusion::{self, ContestKind, Token};
 use crate::check::Checker;
 use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
@@ -26,7 +25,7 @@ use crate::check::support::describe;
 use crate::check::support::generations::{Generation, Owners, origin};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas::hashed_at;
-use crate::model::Model;
+use crate::model::{Change, Model};
 
 /// Checks snapshots, and what clients carry from one cluster to the next.
 pub(in crate::check) fn check(
@@ -57,8 +56,8 @@ pub(in crate::check) fn check(
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
-        given_again(generations, &mut report);
-        watches::check(history, &owners, &mut report);
+        given_again(generations, timelines, &mut report);
+        watches::check(history, &owners, timelines, &mut report);
         shared(history, &owners, &mut report);
         hashes(history, &owners, &mut report);
     }
@@ -400,31 +399,32 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// A restored cluster must not reissue a fencing token to another contender, since tokens guard
 /// external resources.
-fn given_again(generations: &[Generation], report: &mut Report) {
-    let mut tokens = 0;
-    for kind in [ContestKind::Lock, ContestKind::Election] {
-        let mut given: BTreeMap<(Blob, i64), Token<'_>> = BTreeMap::new();
-        for token in generations
-            .iter()
-            .flat_map(|generation| mutual_exclusion::tokens(&generation.own, kind))
-        {
-            tokens += 1;
-            let name = (token.contest.clone(), token.create_revision);
-            let first = given.entry(name).or_insert_with(|| token.clone());
-            if first.key != token.key {
+fn given_again(generations: &[Generation], timelines: &[Option<&Timeline>], report: &mut Report) {
+    let mut given = BTreeMap::new();
+    for (generation, timeline) in generations.iter().zip(timelines) {
+        let Some(timeline) = timeline else { continue };
+        for Change { kv, .. } in timeline.model.changes().iter().filter(|it| it.kv.version == 1) {
+            // etcd's recipe names a contender's key after its lock or election, and its lease.
+            let name = kv.key.0.strip_suffix(format!("/{:x}", kv.lease).as_bytes());
+            let token = kv.create_revision;
+            let Some(name) = name.filter(|_| kv.lease != 0 && !timeline.is_uncertain(token)) else {
+                continue;
+            };
+            let (first, earlier) = *given.entry((name, token)).or_insert((&kv.key, generation));
+            if *first != kv.key && !std::ptr::eq(earlier, generation) {
                 let text = format!(
-                    "token {} of {:?} was given to {:?}, and after the restore again to {:?}: \
-                     fencing with that token admits both",
-                    token.create_revision, token.contest, first.key, token.key
+                    "the token {token} was given to {first:?}, and after the restore again to \
+                     {:?}: fencing with that token admits both",
+                    kv.key
                 );
-                let evidence = Evidence::of(&[first.shown_by, token.shown_by]);
-                report.find(Rule::TokenGivenAgain, evidence, text);
+                let shown = [earlier, generation].map(|it| {
+                    it.own.operations.iter().find(|it| reported_revision(it) >= Some(token))
+                });
+                let shown = Vec::from_iter(shown.into_iter().flatten());
+                report.find(Rule::TokenGivenAgain, Evidence::of(&shown), text);
             }
         }
     }
-    report.checked(
-        &[Rule::TokenGivenAgain],
-        tokens,
-        "fencing tokens checked for reuse after a restore",
-    );
+    let what = "fencing tokens checked for reuse after a restore";
+    report.checked(&[Rule::TokenGivenAgain], given.len(), what);
 }

@@ -1,14 +1,17 @@
-//! Checks watches that resume on a restored cluster. A watch that resumes beyond the cluster's
-//! revision continues a different history, and receives nothing until the cluster catches up.
+//! Checks clients that keep a cache across a restore, and resume their watch where the list or the
+//! watch of the old cluster had left off. If that is beyond the snapshot, the restored cluster has
+//! a different history from there on. It must refuse the watch, so that the client lists again.
 
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Rule, Watch, WatchMessage};
 
 use crate::check::report::{Evidence, Report};
+use crate::check::restores::Timeline;
 use crate::check::safety::watch::delivered_up_to;
 use crate::check::support::describe;
 use crate::check::support::generations::{Owners, begun_at};
+use crate::model::Span;
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
@@ -18,47 +21,70 @@ struct Cursor<'a> {
 }
 
 /// Follows every client that watches through all clusters of a run.
-pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report) {
+pub(super) fn check(
+    history: &History,
+    owners: &Owners<'_>,
+    timelines: &[Option<&Timeline>],
+    report: &mut Report,
+) {
     let mut received: BTreeMap<OpId, Vec<&WatchMessage>> = BTreeMap::new();
     for watched in &history.watched {
         received.entry(watched.op).or_default().push(&watched.message);
     }
     let mut cursors: BTreeMap<(ClientId, &Blob, &Blob), Cursor<'_>> = BTreeMap::new();
-    let (mut carried, mut refused) = (0, 0);
+    let mut carried = 0;
+    let mut refused = 0;
     for operation in &history.operations {
-        let Call::Watch(watch) = &operation.call else { continue };
-        let Some(messages) = received.get(&operation.id) else { continue };
-        let Some(created) = messages.iter().find(|message| message.created) else { continue };
+        let cursor = |known| Cursor { known, generation: owners.generation(operation), operation };
+        if let (Call::Range(list), Some(reply)) = (&operation.call, operation.reply()) {
+            cursors.insert(
+                (operation.client, &list.key, &list.range_end),
+                cursor(reply.header.revision),
+            );
+        }
+        let (Call::Watch(watch), Some(messages)) = (&operation.call, received.get(&operation.id))
+        else {
+            continue;
+        };
         let generation = owners.generation(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
-        let before = cursors.get(&who).filter(|before| {
-            before.generation < generation && watch.start_revision == before.known + 1
-        });
-        if let Some(before) = before {
-            carried += 1;
-            let is_refused = messages.iter().any(|message| message.canceled);
-            refused += usize::from(is_refused);
-            let is_beyond = begun_at(history, generation).is_some_and(|begun| before.known > begun);
-            if !is_refused && is_beyond && created.revision < before.known {
-                let text = format!(
-                    "{} resumes from revision {}, where {} had left off. The restored cluster \
-                     accepts the watch, though it is only at revision {}",
-                    describe::operation(operation),
-                    watch.start_revision,
-                    describe::operation(before.operation),
-                    created.revision
-                );
-                let evidence = Evidence::of(&[before.operation, operation]);
-                report.find(Rule::WatchAheadOfCluster, evidence, text);
-            }
+        let before = cursors.insert(who, cursor(reached(watch, messages)));
+        let before =
+            before.filter(|it| it.generation < generation && watch.start_revision == it.known + 1);
+        let Some((before, begun)) = before.zip(begun_at(history, generation)) else { continue };
+        carried += 1;
+        if messages.iter().any(|message| message.compact_revision > 0) {
+            refused += 1;
+            continue;
         }
-        cursors.insert(who, Cursor { known: reached(watch, messages), generation, operation });
+        let has_changes = |timeline: &Timeline| {
+            let span = Span::new(&watch.key, &watch.range_end);
+            timeline.model.changes_in(span, begun + 1, before.known).next().is_some()
+        };
+        let differs = [before.generation, generation]
+            .iter()
+            .any(|it| timelines[*it].is_some_and(has_changes));
+        let is_compacted = before.known < begun && history.restored[generation - 1].bumped > 0;
+        let is_served = messages.iter().any(|message| delivered_up_to(message).is_some());
+        let revision = messages[0].revision;
+        let (rule, though) = if begun.max(revision) < before.known {
+            (Rule::WatchAheadOfCluster, format!("it is only at revision {revision}"))
+        } else if differs {
+            (Rule::StaleCache, format!("those keys have another history since revision {begun}"))
+        } else if is_compacted && is_served {
+            (Rule::StaleCache, format!("the restore has compacted revision {begun}"))
+        } else {
+            continue;
+        };
+        let text = format!(
+            "{} resumes where {} had left off. The restored cluster accepts the watch, though {though}",
+            describe::operation(operation),
+            describe::operation(before.operation)
+        );
+        report.find(rule, Evidence::of(&[before.operation, operation]), text);
     }
-    report.checked(
-        &[Rule::WatchAheadOfCluster],
-        carried,
-        "watches that resumed in a restored cluster",
-    );
+    let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
+    report.checked(&rules, carried, "watches that resumed in a restored cluster");
     report.note(refused, "resumed watches that the restored cluster refused");
 }
 

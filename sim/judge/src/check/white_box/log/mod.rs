@@ -15,9 +15,16 @@ use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
-pub(in crate::check) fn check(log: &Progress<'_>) -> CheckReport {
+/// `log` is the log if all answers about keys agree with it. `unusable` says why there is none.
+pub(in crate::check) fn check(log: Option<&Progress<'_>>, unusable: Option<&str>) -> CheckReport {
     let mut report = Report::new(Checker::Log);
-    entries::check(log, &mut report);
-    replies::check(log, &mut report);
+    if let Some(log) = log {
+        entries::check(log, &mut report);
+        replies::check(log, &mut report);
+        report.note(log.own().len(), "log entries");
+    } else {
+        let why = unusable.unwrap_or("answers about keys contradict it");
+        report.not_checked(format!("whether the raft log matches the history: {why}"));
+    }
     report.finish()
 }

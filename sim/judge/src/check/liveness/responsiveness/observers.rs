@@ -1,7 +1,7 @@
-//! Checks `Election.Observe`: an observer must receive only values that leaders proclaimed, in
-//! order, and must learn of each change (contract-api.md, section 10.3).
+//! An observer of an election must learn of each proclamation that its member has acknowledged
+//! (contract-api.md, section 10.3).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use detsim_record::{
     Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply, Rule,
@@ -11,7 +11,6 @@ use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::concurrency::requested;
 use crate::check::support::describe;
-use crate::check::support::steps::each_attempt;
 
 /// A leader key's create revision and mod revision. Each change of an election increases them.
 type Position = (i64, i64);
@@ -35,12 +34,10 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     if observers.is_empty() {
         return;
     }
-    let mut written = BTreeSet::new();
     // The acknowledged proclamations, by the member that has applied them, and the election.
     let mut proclaimed: BTreeMap<(MemberIndex, &Blob), Vec<(&Operation, Position)>> =
         BTreeMap::new();
     for operation in &history.operations {
-        each_attempt(&operation.call, &mut |it| _ = written.insert((&it.put.key, &it.put.value)));
         if let Some(ConcurrencyCall::Proclaim { contender, create_revision, .. }) =
             requested(operation)
             && let Some(Outcome::Ok(reply)) = &operation.outcome
@@ -50,25 +47,6 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         }
     }
     for (operation, name, all) in observers {
-        report.count(&[Rule::WrongObservation], all.len());
-        let unwritten = all.iter().find(|it| !written.contains(&(&it.kv.key, &it.kv.value)));
-        let repeated =
-            all.windows(2).find(|it| position(&it[0]) >= position(&it[1])).map(|it| &it[1]);
-        let wrong = unwritten.map(|it| (it, "which nobody has proclaimed"));
-        if let Some((it, why)) =
-            wrong.or(repeated.map(|it| (it, "which is no newer than the one before")))
-        {
-            let (what, kv) = (describe::operation(operation), &it.kv);
-            let text = format!(
-                "{what} is told {:?} = {:?} at revision {}, {why}",
-                kv.key, kv.value, kv.mod_revision
-            );
-            report.find(
-                Rule::WrongObservation,
-                Evidence { at: it.at, ..Evidence::of(&[operation]) },
-                text,
-            );
-        }
         for (by, own) in proclaimed.get(&(operation.member, name)).into_iter().flatten() {
             let due = by.completed.after(health.bounds.round());
             if all.first().is_none_or(|first| by.invoked < first.at) || due > operation.completed {

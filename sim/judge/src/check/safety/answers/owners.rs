@@ -1,0 +1,113 @@
+//! Checks that the `Lock` and `Election` services name only the oldest contender as the owner
+//! (contract-api.md, section 10.2). With a raft log, the checker `log` does that exactly.
+//!
+//! Without one, it is not known when a member has written a contender's key. But an answer of a
+//! service implies that certain contenders were gone by a revision, and other answers may show that
+//! one of them was still there. A contender is known by its create revision, its fencing token.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use detsim_record::{Blob, Body, ConcurrencyCall, History, Operation, Operator, Rule, Target};
+
+use crate::check::Report;
+use crate::check::report::Evidence;
+use crate::check::support::acknowledged::Acknowledged;
+use crate::check::support::concurrency::{Entrants, requested};
+use crate::check::support::describe;
+use crate::check::support::steps::{Step, Taken, taken};
+
+/// For each lock or election and token: the last revision at which it was shown, and by whom.
+type Contenders<'a> = BTreeMap<(&'a [u8], i64), (i64, &'a Operation)>;
+
+pub(super) fn check(history: &History, report: &mut Report) {
+    let calls = history.operations.iter().filter_map(|it| Some((it, requested(it)?, it.reply()?)));
+    let calls = Vec::from_iter(calls);
+    if calls.is_empty() {
+        return;
+    }
+    let contenders = contenders(history);
+    let acknowledged = Acknowledged::of(history);
+    let entrants = Entrants::of(history);
+    for (operation, call, reply) in calls {
+        let mut require_gone = |tokens: RangeInclusive<i64>, revision: i64| {
+            report.count(&[Rule::WrongOwner], 1);
+            let name = &call.name().0[..];
+            let own = contenders.range((name, *tokens.start())..);
+            let mut own =
+                own.take_while(|(contender, _)| **contender <= (name, revision.min(*tokens.end())));
+            if let Some(((_, token), (shown, by))) = own.find(|(_, (shown, _))| revision <= *shown)
+            {
+                let text = format!(
+                    "the answer to {} implies that the contender of revision {token} was gone by \
+                     revision {revision}, but {} shows it at revision {shown}",
+                    describe::operation(operation),
+                    describe::operation(by)
+                );
+                report.find(Rule::WrongOwner, Evidence::of(&[by, operation]), text);
+            }
+        };
+        let revision = reply.header.revision;
+        match (call, &reply.body) {
+            (&ConcurrencyCall::Resign { create_revision: own, .. }, _) => {
+                require_gone(own..=own, revision)
+            }
+            (_, Body::Leader(kv)) => require_gone(0..=kv.create_revision - 1, revision),
+            (_, Body::Observed(all)) => {
+                all.iter().for_each(|it| require_gone(0..=it.kv.create_revision - 1, it.revision));
+            }
+            // The header is from the campaign's start. Its rivals are gone in later answers.
+            (_, Body::Acquired { create_revision: Some(own), .. }) => {
+                let mut later = history.operations[operation.id.0 as usize..].iter();
+                let later = later.find(|it| {
+                    operation.precedes(it) && it.call.is_linearizable() && it.reply().is_some()
+                });
+                require_gone(
+                    0..=own - 1,
+                    later.and_then(Operation::reply).map_or(i64::MAX, |it| it.header.revision),
+                );
+            }
+            // The answer lacks the token, but that of a new key exceeds all earlier revisions.
+            (_, Body::Acquired { key, .. }) if entrants.is_first(operation, key) => {
+                require_gone(0..=acknowledged.by(operation.invoked), revision);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn contenders<'a>(history: &'a History) -> Contenders<'a> {
+    let mut all = Contenders::new();
+    let mut note = |key: &'a Blob, token: i64, revision: i64, by: &'a Operation| {
+        if let Some(slash) = key.0.iter().rposition(|byte| *byte == b'/') {
+            let last = all.entry((&key.0[..slash], token)).or_insert((revision, by));
+            if last.0 < revision {
+                *last = (revision, by);
+            }
+        }
+    };
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        let Taken { steps, held } = taken(&operation.call, reply);
+        let before = reply.header.revision - i64::from(steps.iter().any(Step::is_change));
+        for compare in held.into_iter().filter(|it| it.operator == Operator::Equal) {
+            if let Target::Create(token @ 1..) = compare.target {
+                note(&compare.key, token, before, operation);
+            }
+        }
+        for step in steps {
+            let is_current = !matches!(step, Step::Range { range, .. } if range.revision > 0);
+            for kv in step.kvs().0 {
+                let revision =
+                    if is_current { before.max(kv.mod_revision) } else { kv.mod_revision };
+                note(&kv.key, kv.create_revision, revision, operation);
+            }
+        }
+        if let Body::Observed(observed) = &reply.body {
+            observed.iter().for_each(|it| {
+                note(&it.kv.key, it.kv.create_revision, it.kv.mod_revision, operation)
+            });
+        }
+    }
+    all
+}

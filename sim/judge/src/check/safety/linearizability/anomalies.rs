@@ -1,0 +1,102 @@
+//! Names the anomalies in a history that is not linearizable, and cites the write that each is
+//! about. The names are those of Adya (1999) and of Jepsen's Elle.
+//!
+//! An anomaly is evident from the requests and answers alone, in whatever order they took effect.
+//! So it also decides a history on which the search has given up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{History, KeyValue, Operation, Rule};
+
+use crate::check::report::{Evidence, Violation};
+use crate::check::support::describe;
+use crate::check::support::steps::{Step, compared_version, had_no_effect, taken};
+use crate::check::support::writes::Writes;
+
+/// Returns one violation for each wrong answer. Where the pass could only say that an answer is
+/// wrong, its anomaly replaces that.
+pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
+    let is_vague = |it: &Violation| {
+        matches!(it.rule, Rule::WrongReply | Rule::WrongPrevKv | Rule::WrongRevision)
+    };
+    let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
+    let mut all = [exact, anomalies(history), vague].concat();
+    let mut answers = BTreeSet::new();
+    all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
+    all
+}
+
+fn anomalies(history: &History) -> Vec<Violation> {
+    let writes = Writes::of(history, |_| true);
+    let answered = history.operations.iter().filter(|it| it.call.is_linearizable());
+    let answered = answered.filter_map(|it| Some((it, taken(&it.call, it.reply()?))));
+    let mut last_shown = BTreeMap::new();
+    let mut updaters = BTreeMap::new();
+    let mut found = Vec::new();
+    for (operation, taken) in answered.clone() {
+        for step in taken.steps.iter() {
+            let (pairs, lacks_values) = step.kvs();
+            for kv in pairs.iter().filter(|_| !lacks_values) {
+                if last_shown.insert((&kv.key, &kv.value), operation).is_none() {
+                    found.extend(unsourced(history, &writes, operation, kv));
+                }
+            }
+            let Step::Put { put, .. } = step else { continue };
+            let own = taken.held.iter().filter(|compare| compare.key == put.key);
+            for version in own.filter_map(|it| compared_version(it)).filter(|it| *it > 0) {
+                let first = *updaters.entry((&put.key, version)).or_insert(operation);
+                if first.id != operation.id {
+                    let fact =
+                        format!("changed {:?} as of revision {version}, and so did", put.key);
+                    found.push(between(Rule::LostUpdate, operation, &fact, first));
+                }
+            }
+        }
+    }
+    for (read, _) in answered {
+        let Some((write, put)) = writes.missed_by(read).into_iter().find(|(_, put)| put.lease == 0)
+        else {
+            continue;
+        };
+        let revision = |it: &Operation| it.reply().map(|reply| reply.header.revision);
+        let is_seen_later =
+            last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
+        let is_lost = revision(write) <= revision(read) && !is_seen_later;
+        let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
+        let fact = format!("does not show what was written to {:?} by the earlier", put.key);
+        found.push(between(rule, read, &fact, write));
+    }
+    found
+}
+
+/// The violation, if no request that may have taken effect has written a pair's value.
+fn unsourced(
+    history: &History,
+    writes: &Writes<'_>,
+    read: &Operation,
+    kv: &KeyValue,
+) -> Option<Violation> {
+    let is_rewritten = writes.of_key(&kv.key).iter().any(|(_, put)| put.ignore_value);
+    if is_rewritten || kv.mod_revision <= history.preexisting() {
+        return None;
+    }
+    let mut sources = writes.of_key(&kv.key).iter().filter(|(_, put)| put.value == kv.value);
+    let fact = format!("shows {}, a value", describe::key_value(kv));
+    match sources.clone().next() {
+        None => Some(Violation {
+            rule: Rule::UnwrittenValue,
+            evidence: Evidence::of(&[read]),
+            explanation: format!("{} {fact} that nobody has written", describe::operation(read)),
+        }),
+        Some((failed, _)) => sources
+            .all(|(write, _)| had_no_effect(write))
+            .then(|| between(Rule::AbortedRead, read, &format!("{fact} of the failed"), failed)),
+    }
+}
+
+/// A violation that is a `fact` about a wrong answer and its cause.
+fn between(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
+    let explanation =
+        format!("{} {fact} {}", describe::operation(wrong), describe::operation(cause));
+    Violation { rule, evidence: Evidence::of(&[cause, wrong]), explanation }
+}

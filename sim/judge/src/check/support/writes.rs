@@ -1,0 +1,92 @@
+//! Finds the acknowledged puts that a linearizable read must show and does not. It needs no order
+//! of effects.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{Blob, History, Operation, Put, Range};
+
+use crate::check::support::steps::{Step, deletions, each_attempt, had_no_effect, is_whole, taken};
+use crate::model::Span;
+
+/// A put, in the request that has it in one of its branches.
+pub(in crate::check) type Write<'a> = (&'a Operation, &'a Put);
+
+/// The puts and deletions of a history, in the order of their invocations.
+pub(in crate::check) struct Writes<'a> {
+    puts: BTreeMap<&'a Blob, Vec<Write<'a>>>,
+    deletions: Vec<(&'a Operation, Span<'a>)>,
+}
+
+impl<'a> Writes<'a> {
+    /// Collects the writes to the keys of which some put passes a test.
+    pub fn of(history: &'a History, is_wanted: fn(&Put) -> bool) -> Writes<'a> {
+        let mut writes = Writes { puts: BTreeMap::new(), deletions: Vec::new() };
+        for operation in &history.operations {
+            each_attempt(&operation.call, &mut |attempt| {
+                writes.puts.entry(&attempt.put.key).or_default().push((operation, attempt.put));
+            });
+            for delete in
+                deletions(&operation.call).into_iter().filter(|_| !had_no_effect(operation))
+            {
+                writes.deletions.push((operation, Span::new(&delete.key, &delete.range_end)));
+            }
+        }
+        writes.puts.retain(|_, puts| puts.iter().any(|(_, put)| is_wanted(put)));
+        writes
+    }
+
+    /// The puts of one key, whatever their outcome.
+    pub fn of_key(&self, key: &Blob) -> &[Write<'a>] {
+        self.puts.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The puts that were acknowledged before a read began, and that it lacks although no request
+    /// can have deleted or replaced them. A put with a lease may have expired.
+    pub fn missed_by(&self, read: &Operation) -> Vec<Write<'a>> {
+        let Some(reply) = read.reply().filter(|_| read.call.is_linearizable()) else {
+            return Vec::new();
+        };
+        let mut missed = Vec::new();
+        for step in taken(&read.call, reply).steps {
+            let Step::Range { range: range @ Range { revision: 0, .. }, reply, .. } = step else {
+                continue;
+            };
+            let shown = BTreeMap::from_iter(reply.kvs.iter().map(|kv| (&kv.key, kv)));
+            let bounds = Span::new(&range.key, &range.range_end).bounds();
+            for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
+                let Some((write, revision)) = last_before(puts, read) else { continue };
+                let is_missed = match shown.get(key) {
+                    Some(kv) if kv.mod_revision == revision => {
+                        kv.value != write.1.value && !range.keys_only && !write.1.ignore_value
+                    }
+                    Some(kv) => (1..revision).contains(&kv.mod_revision),
+                    None => is_whole(range, reply) && !self.may_be_deleted(write, read),
+                };
+                missed.extend(is_missed.then_some(write));
+            }
+        }
+        missed
+    }
+
+    /// Whether a request, or the end of another lease, may have deleted a put before a read.
+    fn may_be_deleted(&self, (write, put): Write<'_>, read: &Operation) -> bool {
+        let is_between =
+            |it: &Operation| !read.precedes(it) && (it.reply().is_none() || !it.precedes(write));
+        let is_leased = |other: &Put| other.lease != 0 && other.lease != put.lease;
+        put.ignore_lease
+            || self.deletions.iter().rev().any(|(it, span)| is_between(it) && span.holds(&put.key))
+            || self.of_key(&put.key).iter().any(|(it, other)| is_leased(other) && is_between(it))
+    }
+}
+
+/// The last of a key's puts that was carried out and acknowledged before a read, and its revision.
+fn last_before<'a>(puts: &[Write<'a>], read: &Operation) -> Option<(Write<'a>, i64)> {
+    let earlier = &puts[..puts.partition_point(|(it, _)| it.invoked <= read.invoked)];
+    earlier.iter().rev().filter(|(it, _)| it.precedes(read)).find_map(|&(write, put)| {
+        let reply = write.reply()?;
+        let is_own =
+            |step: &Step<'_>| matches!(step, Step::Put { put: taken, .. } if *taken == put);
+        let is_taken = taken(&write.call, reply).steps.iter().any(is_own);
+        is_taken.then_some(((write, put), reply.header.revision))
+    })
+}

@@ -1,0 +1,63 @@
+//! The names that checkers and rules had in earlier versions. Scenarios and files of
+//! acknowledgements may still use them.
+
+/// Each name of today, and the former names that it replaces.
+const RENAMED: &[(&str, &str)] = &[
+    ("linearizability", "anomalies set-full informers locks elections"),
+    (
+        "linearizability/lost-write",
+        "log/lost-write set-full/lost-element anomalies/two-writers anomalies/incompatible-order",
+    ),
+    (
+        "linearizability/stale-read",
+        "log/stale-read headers/revision-behind set-full/stale-element anomalies/G-single-process \
+         anomalies/G-single-realtime informers/went-back",
+    ),
+    ("linearizability/aborted-read", "anomalies/G1a"),
+    ("linearizability/unwritten-value", "anomalies/garbage-read"),
+    ("linearizability/lost-update", "anomalies/lost-update"),
+    ("linearizability/double-write", "log/double-write anomalies/duplicate-write"),
+    ("linearizability/failed-write-applied", "log/failed-write-applied"),
+    ("linearizability/altered-write", "log/altered-write"),
+    ("linearizability/unowed-write", "log/unowed-write"),
+    ("linearizability/wrong-prev-kv", "log/wrong-prev-kv"),
+    (
+        "linearizability/wrong-revision",
+        "log/wrong-revision headers/shared-revision headers/step-revision locks/shared-token \
+         locks/token-went-back elections/shared-token elections/token-went-back",
+    ),
+    (
+        "linearizability/real-time-order",
+        "log/real-time-order log/future-read log/future-write anomalies/G0-process \
+         anomalies/G1c-process anomalies/G2-item-process anomalies/G0-realtime \
+         anomalies/G1c-realtime anomalies/G2-item-realtime",
+    ),
+    (
+        "linearizability/wrong-reply",
+        "log/wrong-reply headers/pair-changed headers/version-order headers/impossible-range \
+         headers/impossible-pair set-full/duplicated-element anomalies/G0 anomalies/G1b \
+         anomalies/G1c anomalies/G-single anomalies/G2-item anomalies/internal \
+         anomalies/wrong-value informers/page-from-future informers/pages-out-of-order \
+         locks/two-holders locks/stale-fenced-write locks/came-back elections/two-leaders \
+         elections/stale-proclaim elections/came-back",
+    ),
+    ("reads/wrong-local-read", "reads/uncommitted-read reads/wrong-refusal"),
+    ("watch/wrong-event", "headers/impossible-event informers/diverged informers/caches-differ"),
+    ("watch/reliable", "informers/missed-event leases/partial-revoke"),
+    ("watch/prev-kv", "informers/wrong-previous"),
+    ("watch/undelivered", "informers/not-converged informers/not-listed-again"),
+    ("restores/watch-ahead-of-cluster", "informers/ahead-of-cluster"),
+    ("restores/stale-cache", "informers/stale-cache informers/not-refused"),
+    ("answers/wrong-field", "elections/wrong-observation"),
+    ("responsiveness/unobserved", "elections/unobserved"),
+];
+
+/// Each former name of a checker or of a `checker/rule`, with the name that replaces it.
+pub fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
+    RENAMED.iter().flat_map(|(now, former)| former.split(' ').map(move |former| (former, *now)))
+}
+
+/// What a checker or a `checker/rule` is called today. Any other text is returned as it is.
+pub fn current_name(name: &str) -> &str {
+    former_names().find(|(former, _)| *former == name).map_or(name, |(_, now)| now)
+}

@@ -5,8 +5,8 @@ use detcd::api::{ApiError, CallError, Code, Response};
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{Ending, read_item};
-use detsim_judge::model::{NOT_PRIMARY, Refusal, with_code};
 use detsim_record::OpId;
+use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 use prost::DecodeError;
 use thiserror::Error;
 

@@ -4,7 +4,6 @@
 pub mod check;
 pub mod defects;
 pub mod invariance;
-pub mod model;
 mod refusals;
 mod verdict;
 

@@ -151,7 +151,7 @@ fn disk_errors_stop_members_and_all_restart() {
     for fault in ["full", "sync-error", "write-error", "read-error"] {
         let record = under(&format!("{fault} every=1s for=1s"), 2);
         assert!(!record.history.exits.is_empty(), "{fault} ended nobody");
-        let exemptions = record.history.exits.iter().map(detsim::check::exits::exemption);
+        let exemptions = record.history.exits.iter().map(detsim::spec::exits::exemption);
         assert!(exemptions.flatten().count() == record.history.exits.len(), "{fault}");
         assert_eq!(record.history.survivors.len(), 3, "{fault}");
     }

@@ -20,10 +20,10 @@ use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
-use detsim_judge::defects::Defect;
 use detsim_language::ast::Target;
 use detsim_language::fault::{End, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
+use detsim_spec::defects::Defect;
 use detsim_world::host_address;
 use litemap::LiteMap;
 

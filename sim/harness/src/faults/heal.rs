@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use detsim_judge::check::bounds::{JOIN_PER_PEER, PEER_KEEPALIVE};
 use detsim_language::capability::Capability;
 use detsim_language::value::show_duration;
 use detsim_record::{FaultEvent, FaultKind, PerMember};
+use detsim_spec::deadlines::{JOIN_PER_PEER, PEER_KEEPALIVE};
 use detsim_world::WorldError;
 
 use super::injection::{Injection, Scope};

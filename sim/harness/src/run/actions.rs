@@ -1,10 +1,10 @@
 //! Performs the actions of statements, `at` lines and nemeses. It resolves their targets, calls the
 //! fault's [`Injection`], and records the nemesis event. It treats all kinds of faults alike.
 
-use detsim_judge::check::bounds;
 use detsim_language::ast::{Action, Direction, Target};
 use detsim_language::fault::End;
 use detsim_record::{FaultKind, MemberIndex, Observed};
+use detsim_spec::deadlines;
 
 use super::detached::request_detached;
 use super::runner::Runner;
@@ -126,10 +126,10 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
         let mut stopping = members.iter().copied().filter(|it| runner.cluster[*it].is_stopping());
         stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
     };
-    let mut within = bounds::stop(runner.election());
+    let mut within = deadlines::stop(runner.election());
     let until = runner.world.now().after(runner.time_limit(within));
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
-    let is_slow = |member: MemberIndex| bounds::slow_stop(&runner.history, member);
+    let is_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
     let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());
     if let Some(slow) = stopping(runner)
         && late.copied().all(|it| is_slow(it).is_some())
@@ -137,9 +137,10 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     {
         let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());
         runner.omissions.leave_out(&runner.cluster[slow].name, &why);
-        within += bounds::SLOW_STOP;
-        runner
-            .pass_until(until.after(bounds::SLOW_STOP), &mut |runner| stopping(runner).is_none())?;
+        within += deadlines::SLOW_STOP;
+        runner.pass_until(until.after(deadlines::SLOW_STOP), &mut |runner| {
+            stopping(runner).is_none()
+        })?;
     }
     let Some(stuck) = stopping(runner) else { return Ok(()) };
     let name = &runner.cluster[stuck].name;

@@ -4,13 +4,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use detsim_judge::model::Refusal;
 use detsim_measure::saturation::Backlog;
 use detsim_measure::{Interval, Latencies, Measurement, NEVER, Requests, resources, saturation};
 use detsim_record::{
     Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time, Usage,
     event_latencies, outages,
 };
+use detsim_spec::model::Refusal;
 
 use super::script::converge::probe_read;
 

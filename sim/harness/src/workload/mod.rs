@@ -27,10 +27,10 @@ mod watch;
 
 use std::time::Duration;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
+use detsim_spec::model::Refusal;
 
 pub use detsim_world::options::KV;
 

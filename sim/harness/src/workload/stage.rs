@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_judge::model::{Change, Model, Span};
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::value::Settings;
 use detsim_record::{
     Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Operation, Outcome, Reply,
     Time, Watch, WatchMessage, Watched,
 };
+use detsim_spec::model::{Change, Model, Span};
 
 use super::{Clients, Workload, build};
 

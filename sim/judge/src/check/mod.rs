@@ -10,7 +10,6 @@
 //! deadlines from `bounds`, and asks `health` whether an exemption waives the obligation. Its
 //! report counts the obligations that it checked and those that it waived.
 
-pub mod bounds;
 mod health;
 mod liveness;
 #[cfg(test)]
@@ -40,8 +39,6 @@ pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use support::attribution::attribute_entries;
-pub use support::completion::is_no_space_error;
-pub use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 pub(crate) use white_box::membership::voters;
 
 use self::liveness::{recovery, responsiveness};

@@ -7,10 +7,10 @@ use detsim_record::{
 };
 
 use super::safety::{anomalies, headers, set_full};
-use super::support::completion::{Completion, completion};
-use super::support::steps::{Step, list, taken};
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::{Step, list, taken};
 
 const OPERATIONS: usize = 1_000;
 const TROUBLE_PER_10K: u32 = 300;

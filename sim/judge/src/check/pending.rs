@@ -14,8 +14,8 @@ use super::Health;
 use super::liveness::recovery::Service;
 pub use super::safety::leases::abandoned_leases;
 use super::safety::watch::{Deliveries, delivered_up_to};
-use super::support::steps::{Step, taken};
-use crate::model::Span;
+use detsim_spec::model::Span;
+use detsim_spec::requests::{Step, taken};
 
 /// Whether a request that a survivor got from `since` on has failed, and no exemption covers that.
 pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {

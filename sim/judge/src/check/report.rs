@@ -6,6 +6,8 @@ use detsim_record::{
     CheckReport, Finding, MemberIndex, Obligations, OpId, Operation, Rule, Time, Unknown, Waived,
     Waiver,
 };
+use detsim_spec::answers::Disagreement;
+use detsim_spec::describe;
 
 use super::Checker;
 
@@ -60,6 +62,14 @@ pub(super) struct Violation {
     pub evidence: Evidence,
     /// One or two sentences with values.
     pub explanation: String,
+}
+
+impl Violation {
+    /// The violation that one wrong answer is.
+    pub fn of(operation: &Operation, wrong: Disagreement) -> Violation {
+        let explanation = format!("{}: {}", describe::operation(operation), wrong.text);
+        Violation { rule: wrong.rule, evidence: Evidence::of(&[operation]), explanation }
+    }
 }
 
 impl Report {

@@ -10,14 +10,12 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Blob, Call, Finding, History, Leadership, MemberIndex, Moment, Operation, Time,
 };
+use detsim_spec::model::{Refusal, Span};
+use detsim_spec::outcomes::{Completion, completion, had_no_effect};
+use detsim_spec::requests::{DeletableKeys, Step, deletions, is_whole, puts, ranges, taken};
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
-use crate::check::support::completion::{Completion, completion};
 use crate::check::support::real_time::HighestRevisions;
-use crate::check::support::steps::{
-    DeletableKeys, Step, attempts, deletions, had_no_effect, is_whole, ranges, taken,
-};
-use crate::model::{Refusal, Span};
 
 /// A linearizable request that was served from an older revision than one that preceded it.
 struct Regression {
@@ -65,7 +63,7 @@ fn last_values(history: &History) -> BTreeMap<Blob, (Blob, Time)> {
     let (mut values, mut written_until) = (BTreeMap::new(), BTreeMap::<&Blob, Moment>::new());
     for operation in history.operations.iter().filter(|it| !had_no_effect(it)) {
         let end = operation.reply().map_or(Moment::NEVER, |_| operation.completion());
-        for put in attempts(&operation.call).iter().map(|it| it.put) {
+        for put in puts(&operation.call) {
             let until = written_until.entry(&put.key).or_default();
             let is_plain = matches!(operation.call, Call::Put(_)) && !put.ignore_value;
             match is_plain && *until < operation.invocation() {
@@ -80,18 +78,16 @@ fn last_values(history: &History) -> BTreeMap<Blob, (Blob, Time)> {
     values
 }
 
-/// The keys that a request may change, as start keys with their spans.
-fn written(call: &Call) -> Vec<(&Blob, Span<'_>)> {
-    let puts = attempts(call).into_iter().map(|it| (&it.put.key, Span::One(&it.put.key)));
-    let deleted = deletions(call).into_iter();
-    puts.chain(deleted.map(|it| (&it.key, Span::new(&it.key, &it.range_end)))).collect()
+/// The keys that a request may change.
+fn written(call: &Call) -> impl Iterator<Item = Span<'_>> {
+    puts(call).map(|put| Span::One(&put.key)).chain(deletions(call))
 }
 
 /// Whether a request reads or writes a key that a write may change.
 fn shares_a_key(call: &Call, write: &Call) -> bool {
-    let read = ranges(call).into_iter().map(|it| (&it.key, Span::new(&it.key, &it.range_end)));
-    read.chain(written(call)).any(|(key, span)| {
-        written(write).iter().any(|(other, others)| span.holds(other) || others.holds(key))
+    let read = ranges(call).map(|range| Span::new(&range.key, &range.range_end));
+    read.chain(written(call)).any(|span| {
+        written(write).any(|other| span.holds(other.start()) || other.holds(span.start()))
     })
 }
 
@@ -129,7 +125,7 @@ impl<'a> Case<'a> {
             };
             let known = self.data.last_values.get_or_init(|| last_values(&self.run.history));
             let known = known.range::<Blob, _>(bounds);
-            let mut owed = known.filter(|(key, _)| !spans.iter().any(|(_, span)| span.holds(key)));
+            let mut owed = known.filter(|(key, _)| !spans.iter().any(|span| span.holds(key)));
             is_whole(range, reply)
                 && owed.any(|(key, (value, at))| *at < before && !has(key, value))
         })
@@ -210,7 +206,7 @@ impl<'a> Case<'a> {
         let refused = history.operations.iter().filter(|it| {
             matches!(completion(it), Completion::Refused(Compacted | FutureRevision))
                 && it.call.is_mutation()
-                && ranges(&it.call).iter().any(|range| range.revision > 0)
+                && ranges(&it.call).any(|range| range.revision > 0)
         });
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
@@ -228,8 +224,7 @@ impl<'a> Case<'a> {
 
     /// Whether a request puts a key, or deletes one that was put.
     fn would_change_a_key(&self, call: &Call) -> bool {
-        let spans = written(call);
-        let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
-        puts.any(|it| spans.iter().any(|(_, span)| span.holds(&it.put.key)))
+        let mut all = self.earlier().flat_map(|it| puts(&it.call));
+        all.any(|put| written(call).any(|span| span.holds(&put.key)))
     }
 }

@@ -7,19 +7,18 @@ use detsim_record::{
     Body, Call, Downtime, ExitCause, Facts, FaultKind, Finding, KeyValue, LastingFault, Leadership,
     MemberIndex, NewData, Operation, RaftRole, RunRecord, Time, Watch, WatchMessage, Watched,
 };
+use detsim_spec::defects::SNAPSHOT_ASSERTION;
+use detsim_spec::outcomes::{Completion, completion, had_no_effect, is_one_cluster};
+use detsim_spec::requests::{Step, puts, taken};
 
 use super::Defect;
 use super::divergence::Data;
-use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::lock_queue::won_with_a_newer_key;
-use crate::check::support::steps::{Step, attempts, had_no_effect, taken};
 use crate::check::voters;
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
 /// database ten times as often.
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
-/// A part of the message of etcd's assertion about the index of a snapshot.
-pub(super) const SNAPSHOT_ASSERTION: &str = "isn't equal to snapshot index";
 /// The keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;
 
@@ -219,11 +218,9 @@ impl<'a> Case<'a> {
     /// and shows only values that were written.
     pub fn streamed_at_a_negative_revision(&self) -> bool {
         let is_written = |kv: &KeyValue| {
-            let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
+            let mut all = self.earlier().flat_map(|it| puts(&it.call));
             kv.mod_revision <= self.run.history.imported
-                || puts.any(|it| {
-                    it.put.key == kv.key && (kv.value.is_empty() || it.put.value == kv.value)
-                })
+                || all.any(|it| it.key == kv.key && (kv.value.is_empty() || it.value == kv.value))
         };
         self.cited().filter(|it| self.is_affected(it.member, it.completed)).any(|read| {
             let (Call::Range(range), Some(Body::Range(reply))) =

@@ -9,9 +9,9 @@ use detsim_record::{
 
 use super::evidence::{Case, IN_PROGRESS};
 use crate::check::UNAVAILABLE_RENEWALS;
-use crate::check::bounds::{catch_up, request_timeout};
-use crate::check::support::completion::is_client_timeout;
-use crate::model::NOT_PRIMARY;
+use detsim_spec::deadlines::{catch_up, request_timeout};
+use detsim_spec::model::NOT_PRIMARY;
+use detsim_spec::outcomes::is_client_timeout;
 
 /// etcd's longest TTL in seconds (`MaxLeaseTTL`).
 const TTL_MAX_S: i64 = 9_000_000_000;

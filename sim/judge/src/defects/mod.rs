@@ -1,103 +1,24 @@
 //! Labels findings that match a known defect of the etcd release under test. A labelled finding
 //! still fails the run, unless the user has accepted that defect.
 
-mod catalog;
 mod divergence;
 mod evidence;
 mod leases;
 mod repairs;
+mod signs;
 #[cfg(test)]
 mod tests;
 mod waiters;
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Finding, Label, Policy, Release, Rule, RunRecord};
+use detsim_record::{Finding, Label, Policy, Release, RunRecord};
+pub use detsim_spec::defects::*;
 
-pub use self::catalog::{DEFECTS, NEWEST_MINOR};
 pub(crate) use self::divergence::Data;
 use self::evidence::Case;
+use self::signs::{SIGNS, Symptoms};
 use crate::check::Checker;
-
-/// A bug of some releases.
-#[derive(Clone, Copy, Debug)]
-pub struct Defect {
-    /// What `option accept=` and `reproduce=` call it: the number of its issue, if it has one.
-    pub name: &'static str,
-    /// What goes wrong.
-    pub what: &'static str,
-    /// The releases that have it, by minor version in ascending order.
-    pub releases: &'static [Affected],
-    /// The pull requests that fixed it, as the changelogs name them.
-    pub fix: &'static str,
-    /// How runs keep clear of it, so that it does not mask other bugs.
-    pub workaround: Option<Workaround>,
-    symptoms: Symptoms,
-    /// Whether one such finding has its evidence.
-    evidence: fn(&Case<'_>) -> bool,
-}
-
-/// The findings that a defect can cause.
-#[derive(Clone, Copy, Debug)]
-enum Symptoms {
-    Rules(&'static [Rule]),
-    Checkers(&'static [Checker]),
-}
-
-/// The patches of one minor version that have a bug.
-#[derive(Clone, Copy, Debug)]
-pub struct Affected {
-    /// The first release with the bug.
-    pub first: Release,
-    /// The first patch without it, if there is one.
-    pub fixed: Option<u32>,
-}
-
-/// How runs keep clear of a known defect, unless they reproduce it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workaround {
-    /// Workloads leave out some requests, through this value of their `avoid` parameter.
-    Avoid(&'static str),
-    /// The server does not sync the directory after it renames a file whose name ends so. A world
-    /// with power losses does that for it.
-    SyncRename(&'static str),
-    /// Sweeps leave out the profiles in which several members serve other users than root.
-    OnlyRoot,
-    /// A member that exits with this text is restarted at once, as by a service manager. The exit
-    /// is judged like any other.
-    Restart(&'static str),
-}
-
-impl Defect {
-    /// A sentence that gives this defect as the reason for what a run has done.
-    pub fn explain(&self, done: &str) -> String {
-        format!("{done}, because of the known defect {}: {}.", self.name, self.what)
-    }
-
-    /// The range that holds a release, if that has the defect. A minor version that is newer than
-    /// the catalog is taken to have what the newest one has not fixed.
-    fn range_of(&self, release: Release) -> Option<&Affected> {
-        let release = release.min(Release { minor: NEWEST_MINOR, patch: u32::MAX });
-        self.releases.iter().find(|it| {
-            let is_unfixed = it.fixed.is_none_or(|fixed| release.patch < fixed);
-            release.minor == it.first.minor && release >= it.first && is_unfixed
-        })
-    }
-
-    /// The first release without the defect after one that has it, if there is any.
-    pub fn fixed_after(&self, release: Release) -> Option<Release> {
-        (release.minor..=NEWEST_MINOR).find_map(|minor| {
-            let range = self.range_of(release.max(Release { minor, patch: 0 }));
-            Some(Release { minor, patch: range.map_or(Some(0), |it| it.fixed)? })
-        })
-    }
-}
-
-/// The known defects that any of these releases has.
-pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
-    let is_present = |it: &&Defect| releases.iter().any(|release| it.range_of(*release).is_some());
-    DEFECTS.iter().filter(is_present).collect()
-}
 
 /// A label for each defect whose evidence the finding has. `data` must be used for one run only.
 pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Label> {
@@ -105,11 +26,12 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {
         let release = *releases.iter().find(|it| defect.range_of(**it).is_some())?;
-        let is_symptom = match defect.symptoms {
+        let &(_, symptoms, has_evidence) = SIGNS.iter().find(|(name, ..)| *name == defect.name)?;
+        let is_symptom = match symptoms {
             Symptoms::Rules(rules) => rules.iter().any(|rule| finding.is(*rule)),
             Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
         };
-        if !is_symptom || !(defect.evidence)(&Case { run, finding, defect, data }) {
+        if !is_symptom || !has_evidence(&Case { run, finding, defect, data }) {
             return None;
         }
         let is_unfixed = defect.range_of(release)?.fixed.is_none();

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Body, Call, Command, Finding, History, MembershipChange, Operation, Outcome, Range, RangeReply,
-    Txn, TxnOp, TxnOpReply, TxnReply, UNRECORDED,
+    UNRECORDED,
 };
+use detsim_spec::requests::{edit_ranges, ranges};
 
 use super::evidence::Case;
-use crate::check::support::steps::ranges;
 use crate::check::{self, Checker, Selection};
 
 fn body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
@@ -25,17 +25,6 @@ fn forget_leases(range: &Range, reply: &mut RangeReply) {
         .for_each(|kv| kv.lease = UNRECORDED);
 }
 
-fn forget_leases_in(txn: &Txn, reply: &mut TxnReply) {
-    let taken = if reply.succeeded { &txn.success } else { &txn.failure };
-    for pair in taken.iter().zip(&mut reply.responses) {
-        match pair {
-            (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => forget_leases(range, reply),
-            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => forget_leases_in(txn, reply),
-            _ => {}
-        }
-    }
-}
-
 impl Case<'_> {
     fn findings_in(&self, repaired: &History, checkers: &[Checker]) -> Vec<Finding> {
         let internals = Some(&self.run.internals).filter(|it| !it.committed.is_empty());
@@ -45,19 +34,16 @@ impl Case<'_> {
 
     pub fn only_lacks_leases_of_keys_only_ranges(&self) -> bool {
         let is_spoiled = |it: &Operation| {
-            ranges(&it.call).iter().any(|it| it.keys_only)
-                && self.is_affected(it.member, it.completed)
+            ranges(&it.call).any(|it| it.keys_only) && self.is_affected(it.member, it.completed)
         };
         let remaining = || {
             let mut history = self.run.history.clone();
-            for pair in history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(body) {
-                match pair {
-                    (Call::Range(range), Body::Range(reply)) => forget_leases(range, reply),
-                    (Call::Txn(txn), Body::Txn(reply)) => forget_leases_in(txn, reply),
-                    _ => {}
-                }
+            for (call, body) in
+                history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(body)
+            {
+                edit_ranges(call, body, &mut forget_leases);
             }
-            self.findings_in(&history, &[Checker::Linearizability, Checker::Log, Checker::Reads])
+            self.findings_in(&history, &[Checker::Linearizability, Checker::Reads])
         };
         // A search stops at its first wrong reply, so this finding may stand for any later one.
         let stands_for = |other: &Finding| {

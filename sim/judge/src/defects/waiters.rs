@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use detsim_record::{ConcurrencyCall, Operation};
 
 use super::evidence::Case;
-use crate::check::support::completion::INVALID_TOKEN;
 use crate::check::support::concurrency::requested;
-use crate::check::support::errors::{bare, error_of, login_of, may_lack_token};
+use detsim_spec::errors::{bare, error_of, login_of, may_lack_token};
+use detsim_spec::outcomes::INVALID_TOKEN;
 
 fn waits(operation: &Operation) -> bool {
     use ConcurrencyCall::{Campaign, Lock, Observe};

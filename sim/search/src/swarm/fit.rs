@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use detsim_harness::run::{Options, VOCABULARY, nemesis};
 use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
-use detsim_judge::defects::{Defect, Workaround};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
+use detsim_spec::defects::{Defect, Workaround};
 
 use super::lineup::Turn;
 use super::profiles::{ProfileLines, SwarmProfile, built_in};

@@ -13,11 +13,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_judge::check::exits;
 use detsim_language::capability::Capability;
 use detsim_record::{
     Body, Call, Command, Leadership, Operation, Outcome, RaftRole, RunRecord, Time,
 };
+use detsim_spec::exits;
 
 use self::evidence::Evidence;
 

@@ -24,8 +24,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use detsim_harness::run::{Options, VOCABULARY};
-use detsim_judge::check::bounds;
-use detsim_judge::defects::Defect;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
 use detsim_language::ast::{
@@ -34,6 +32,8 @@ use detsim_language::ast::{
 };
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::value::{Entry, Settings, Value};
+use detsim_spec::deadlines;
+use detsim_spec::defects::Defect;
 
 use self::describe::{features, story};
 use self::fit::{OF_MEMBERS, Stage, without_power_loss};
@@ -491,7 +491,7 @@ fn option(name: &str, value: Value) -> Statement {
 fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     let mut options = timing.options();
     if scale.has_patient_clients {
-        let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
+        let timeout = deadlines::patient_timeout(Duration::from_millis(timing.election_ms));
         options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
     }
     if let Some(linger) = *streams.stream("swarm/linger").weigh(scale.lingers) {

@@ -195,7 +195,7 @@ fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
 #[test]
 fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
     let defects =
-        detsim_judge::defects::DEFECTS.iter().filter(|it| it.name == "empty-hash").collect();
+        detsim_spec::defects::DEFECTS.iter().filter(|it| it.name == "empty-hash").collect();
     let avoiding = Swarm { defects, ..short() };
     let reproducing =
         Swarm { reproduce: Some("previous,empty-hash".to_owned()), ..avoiding.clone() };

@@ -17,7 +17,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use detsim_judge::defects::{self, Defect};
 use detsim_kernel::seed::RandomSource;
 use detsim_language::apps::CERTIFICATES;
 use detsim_language::ast::{Action, Origin};
@@ -31,6 +30,7 @@ use detsim_record::{
     NemesisEvent, OpId, Outcome, Release, Time,
 };
 use detsim_settings::{Flags, value_of};
+use detsim_spec::defects::{self, Defect};
 use thiserror::Error;
 
 use self::sidecars::{Database, Sidecars};

@@ -137,7 +137,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
 fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
     hardware::of_link(link).fits(runner.election())?;
     if link.bandwidth > 0
-        && bounds::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
+        && deadlines::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
     {
         return Err("even without faults, a link cannot carry the data within `option recovery=`");
     }
@@ -149,7 +149,7 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
     hardware::of_disk(disk).fits(runner.election())?;
     match disk
         .bandwidth
-        .is_some_and(|it| bounds::transfer(&runner.history, it) > recovery_bound(runner))
+        .is_some_and(|it| deadlines::transfer(&runner.history, it) > recovery_bound(runner))
     {
         true => Err("even without faults, a disk cannot write the data within `option recovery=`"),
         false => Ok(()),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use detsim_judge::defects::{NEWEST_MINOR, Workaround};
 use detsim_language::ast::{Named, Target};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
+use detsim_spec::defects::{NEWEST_MINOR, Workaround};
 use detsim_world::options::KV;
 use detsim_world::options::Options;
 use litemap::LiteMap;

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Body, Call, Outcome, Watch, WatchMessage};
+use detsim_spec::model::Refusal;
 
 use super::KubernetesConfig;
 use super::requests;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_judge::model::Refusal;
 use detsim_record::{
     Blob, Body, Call, ClientId, History, Operation, Outcome, Range, Target, TxnOp, Watch,
     WatchMessage,
 };
+use detsim_spec::model::Refusal;
 
 use crate::workload::stage::play;
 

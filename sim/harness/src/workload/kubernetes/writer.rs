@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Body, Call, Outcome, Time, TxnOp};
+use detsim_spec::model::Refusal;
 
 use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};

@@ -11,11 +11,11 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, Range};
 use detsim_record::{Txn, TxnOp};
+use detsim_spec::model::Refusal;
 
 use self::life::{Act, Pause, Step};
 use super::generator::ValueGenerator;

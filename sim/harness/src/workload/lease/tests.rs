@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_judge::model::Refusal;
 use detsim_record::{Body, Call, History, Operation, Outcome, Put, TxnOp};
+use detsim_spec::model::Refusal;
 
 use crate::workload::stage::play;
 

@@ -1,9 +1,9 @@
 //! Requests that conflict with one in flight. They are sent while a thread of its member stalls: a
 //! race shows only if something happens within its window that changes the answer.
 
-use detsim_judge::model::Span;
 use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, DeleteRange, Put, Range, TxnOp};
+use detsim_spec::model::Span;
 
 use super::draft::Draft;
 

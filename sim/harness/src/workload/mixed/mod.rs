@@ -15,12 +15,12 @@ mod tests;
 mod txns;
 mod writes;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::Draw;
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{
     Blob, Body, Call, MemberIndex, Operation, Outcome, Put, Range, SortOrder, SortTarget,
 };
+use detsim_spec::model::Refusal;
 
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};

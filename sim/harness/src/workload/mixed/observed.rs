@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{
     Blob, Body, Call, KeyValue, Outcome, Range, RangeReply, Txn, TxnOp, TxnOpReply, TxnReply,
 };
+use detsim_spec::model::Refusal;
 
 use super::avoid::ANCHOR;
 

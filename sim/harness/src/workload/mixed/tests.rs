@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use detsim_judge::model::{Model, Refusal};
 use detsim_record::{
     Blob, Call, Compare, History, Operation, Operator, Outcome, Put, Range, SortOrder, SortTarget,
     Target, Txn, TxnOp,
 };
+use detsim_spec::model::{Model, Refusal};
 
 use crate::workload::stage::play;
 

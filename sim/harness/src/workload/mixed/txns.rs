@@ -1,9 +1,9 @@
 //! Transactions of the `mixed` workload: compare-and-swap, multi-operation, nested and read-only.
 //! None puts a key twice, or both puts and deletes it, because etcd would refuse that.
 
-use detsim_judge::model::Span;
 use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Compare, KeyValue, Operator, Put, Range, Target, Txn, TxnOp};
+use detsim_spec::model::Span;
 
 use super::draft::Draft;
 

@@ -14,7 +14,7 @@ use detsim_record::{
 };
 
 use super::{Health, Scope, Span, Window, load, service};
-use crate::check::bounds::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
+use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 /// What must work for an obligation to be met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use detsim_record::{
 };
 
 use super::{Health, Scope, Window};
-use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, UNSYNCED_WAIT};
-use crate::check::support::completion::is_timeout;
-use crate::check::support::steps::payloads;
+use detsim_spec::deadlines::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, UNSYNCED_WAIT};
+use detsim_spec::outcomes::is_timeout;
+use detsim_spec::requests::payloads;
 
 /// The times in which clients had many requests, or large ones, in flight, or in which the usual
 /// links and disks, or the clients themselves, were too slow.

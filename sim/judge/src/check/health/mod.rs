@@ -16,11 +16,11 @@ use detsim_record::{
     Call, Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember,
     QuietPeriod, RaftRole, Time, Waiver,
 };
+use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
 
 pub(super) use self::excuses::Needs;
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
-use super::bounds::{Bounds, CLOCK_RESOLUTION};
 
 /// The health of one cluster.
 pub struct Health<'a> {

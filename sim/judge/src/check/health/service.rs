@@ -12,8 +12,8 @@ use detsim_record::{
 
 use super::Health;
 use super::windows::{Scope, Window};
-use crate::check::bounds::REDIAL;
 use crate::check::white_box::membership;
+use detsim_spec::deadlines::REDIAL;
 
 /// An interval in which a member has the same working leader, or the same reason to have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use detsim_record::{
     MemberIndex, OpId, Outcome, PerMember, Time, Waiver,
 };
 
-use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
+use detsim_spec::deadlines::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
 
 /// What a window covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

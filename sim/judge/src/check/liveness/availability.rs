@@ -3,8 +3,8 @@
 
 use detsim_record::{History, Operation, Outcome};
 
-use crate::check::support::completion::{Completion, completion};
-use crate::check::support::describe;
+use detsim_spec::describe;
+use detsim_spec::outcomes::{Completion, completion};
 
 /// Describes the first linearizable read that failed for no such reason. Reads that are still
 /// open, or that precede their member's first successful one, do not count.

@@ -2,48 +2,12 @@
 //! scenario expects it, or if its error matches something that the harness did, such as an injected
 //! disk error. A panic is never allowed.
 
-use detsim_record::{CheckReport, Exemption, ExitCause, History, ProcessExit, Rule};
+use detsim_record::{CheckReport, Exemption, History, Rule};
+use detsim_spec::describe;
+use detsim_spec::exits::exemption;
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-
-/// Why a joining member exits if no peer responds, or if the one that does has another member list.
-/// Peers that do not tell their versions in time count as incompatible.
-const JOIN_ERRORS: [&str; 4] = [
-    "incompatible with current running cluster",
-    "cannot fetch cluster info from peer urls",
-    "member count is unequal",
-    "no match found for existing member",
-];
-
-/// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
-const STORAGE_ERRORS: [&str; 18] = [
-    "wal",
-    "walpb",
-    "unexpected eof",
-    "unexpected block type",
-    "proto",
-    "snap",
-    "snapshot",
-    "backend",
-    "database",
-    "version mismatch",
-    "checksum",
-    "file size too small",
-    "page",
-    "pages",
-    "pgid",
-    "bucket",
-    "unexpected fault address",
-    "in bbolt",
-];
-
-/// How a removed member ends if it was not ready yet, and so cannot stop in order.
-const REMOVAL_ERRORS: [&str; 3] = ["permanently removed", "server is stopping", "server stopped"];
-
-/// The error of a file that takes no more writes after a disk error that the process survived.
-const EARLIER_ERROR: &str = "an earlier write or sync failed";
 
 /// Checks every exit.
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
@@ -67,64 +31,4 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
         report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);
     }
     report.finish()
-}
-
-/// The exemption for the first of an exit's possible causes that explains it, if one does.
-pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
-    // Whole words, so that no path or flag is mistaken for an error.
-    let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
-    let reason = format!(" {reason} ");
-    let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));
-    let of_disk = |errors| (Exemption::DiskError, says(errors) || says(&[EARLIER_ERROR]));
-    exit.causes.iter().find_map(|cause| {
-        let (exemption, is_explained) = match cause {
-            ExitCause::IoError => of_disk(&["input/output error"]),
-            ExitCause::NoSpace => of_disk(&["no space left on device"]),
-            ExitCause::ReadOnly => of_disk(&["read-only"]),
-            ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
-            ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
-            ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),
-        };
-        is_explained.then_some(exemption)
-    })
-}
-
-/// Whether a process exited because it could not join, which it does before it writes anything.
-pub fn is_join_error(reason: &str) -> bool {
-    JOIN_ERRORS.iter().any(|error| reason.contains(error))
-}
-
-#[cfg(test)]
-mod tests {
-    use detsim_record::{MemberIndex, Time};
-
-    use super::*;
-
-    fn excuse(cause: ExitCause, reason: &str) -> Option<Exemption> {
-        exemption(&ProcessExit {
-            at: Time::ZERO,
-            member: MemberIndex(0),
-            code: 2,
-            reason: reason.to_owned(),
-            panicked: false,
-            requested: false,
-            expected: false,
-            causes: vec![cause],
-        })
-    }
-
-    #[test]
-    fn damage_excuses_a_runtime_error_only_in_bbolt() {
-        let within = |package| {
-            excuse(ExitCause::Damage, &format!("runtime error: index out of range, in {package}"))
-        };
-        assert_eq!((within("bbolt"), within("mvcc")), (Some(Exemption::DamagedFiles), None));
-    }
-
-    #[test]
-    fn an_io_error_does_not_excuse_the_claim_that_a_file_is_damaged() {
-        let after_error = |reason| excuse(ExitCause::IoError, reason);
-        assert_eq!(after_error("read db: input/output error"), Some(Exemption::DiskError));
-        assert_eq!(after_error("invalid database"), None);
-    }
 }

@@ -12,13 +12,12 @@ use detsim_record::{
     AuthCall, Blob, Call, Command, Committed, History, Internals, OpId, Operation, Release,
     Restored, ServerProcess,
 };
+use detsim_spec::model::{Answer, Model, Refusal};
+use detsim_spec::outcomes::{Completion, completion};
 
-use super::agreement::disagreement;
-use super::completion::{Completion, completion};
 use super::concurrency;
 use super::generations::{Owners, origin};
 use super::replay::Replay;
-use crate::model::{Answer, Model, Refusal};
 
 /// The oldest release whose permission checks were compared with the model. Earlier ones may make
 /// others.
@@ -213,19 +212,16 @@ impl Matching<'_> {
         result: Result<&Result<Answer, Refusal>, bool>,
     ) -> Option<u8> {
         match (completion(operation), result) {
-            (Completion::Answered(reply), Ok(Ok(answer))) => {
-                disagreement(call, answer, reply).is_none().then_some(0)
+            (got @ (Completion::Answered(_) | Completion::Refused(_)), Ok(result)) => {
+                self.model.disagreement(call, result, got).is_none().then_some(0)
             }
             (Completion::Answered(_), Err(true)) => Some(0),
             (Completion::Failed, Err(false)) => (entry.at <= operation.completed).then_some(0),
-            (Completion::Refused(refusal), Ok(Err(expected))) => {
-                (refusal == *expected || self.model.refusals(call).contains(&refusal)).then_some(0)
-            }
             (Completion::Unknown, _) => Some(1),
             (Completion::Failed, _) => {
                 (self.is_guarded && entry.at <= operation.completed).then_some(2)
             }
-            (Completion::Answered(_) | Completion::Refused(_), _) => None,
+            (Completion::Answered(_) | Completion::Refused(_), Err(_)) => None,
         }
     }
 

@@ -9,9 +9,8 @@ use detsim_record::{
     History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
     SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
 };
-
-use super::completion::{Completion, completion};
-use super::steps::each_attempt;
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::puts;
 
 /// A history with the members' requests after its own operations.
 pub(in crate::check) struct Expanded {
@@ -123,11 +122,11 @@ impl Entrants {
         }
         let is_used = !keys.is_empty();
         for operation in operations.iter().filter(|_| is_used) {
-            each_attempt(&operation.call, &mut |attempt| {
-                if let Some(all) = keys.get_mut(&attempt.put.key) {
+            for put in puts(&operation.call) {
+                if let Some(all) = keys.get_mut(&put.key) {
                     all.push((operation.client, operation.invoked));
                 }
-            });
+            }
         }
         Entrants(keys)
     }

@@ -12,14 +12,12 @@ use detsim_record::{
     Applied, Body, Call, CheckReport, Command, Committed, Header, History, Internals, MemberIndex,
     OpId, Operation, Outcome, Reply, Restored, Sample, StatusSample, Time,
 };
+use detsim_spec::errors::ELSEWHERE;
+use detsim_spec::model::bumped_revision;
+use detsim_spec::outcomes::had_no_effect;
 
 use super::attribution::{doubt, uses_authentication};
 use super::floors::Floors;
-use super::steps::had_no_effect;
-use crate::model::bumped_revision;
-
-/// The error text of the placeholder that replaces another cluster's operation.
-pub(super) const ELSEWHERE: &str = "an operation of another cluster";
 
 /// One of a run's clusters.
 #[derive(Clone, Debug)]

@@ -2,10 +2,9 @@
 //! of limits, so operations that a member answered by another limit are rewritten for the model.
 
 use detsim_record::{Body, Call, History, Operation, Outcome};
-
-use super::completion::{Completion, completion};
-use super::generations::ELSEWHERE;
-use crate::model::{Model, Refusal};
+use detsim_spec::errors::ELSEWHERE;
+use detsim_spec::model::{Model, Refusal};
+use detsim_spec::outcomes::{Completion, completion};
 
 /// The history as it would be if every process had the model's limits; `None` if it is the same.
 /// Operations keep their numbers.

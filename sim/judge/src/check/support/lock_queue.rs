@@ -7,7 +7,7 @@ use detsim_record::{
 use super::concurrency::{Expanded, oldest, requested};
 use super::generations::generations;
 use super::replay::Replay;
-use crate::model::Model;
+use detsim_spec::model::Model;
 
 /// Whether a `Lock` call succeeded when its turn had come, but with a key that had been deleted and
 /// created again while it waited.

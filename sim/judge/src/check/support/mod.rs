@@ -2,14 +2,9 @@
 //! comparing and describing replies. Nothing here is a checker.
 
 pub(super) mod acknowledged;
-pub(super) mod agreement;
 pub(super) mod ascending;
 pub(super) mod attribution;
-pub(crate) mod completion;
 pub(crate) mod concurrency;
-mod contrast;
-pub(super) mod describe;
-pub(crate) mod errors;
 pub(super) mod floors;
 pub(super) mod generations;
 pub(super) mod limits;
@@ -19,6 +14,4 @@ pub(super) mod probes;
 pub(super) mod progress;
 pub(crate) mod real_time;
 pub(super) mod replay;
-pub(crate) mod steps;
-pub(super) mod unrecorded;
 pub(super) mod writes;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Release, Time};
 
-use crate::model::Change;
+use detsim_spec::model::Change;
 
 /// Before this release, a lone voter applies an entry while it writes it.
 const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };

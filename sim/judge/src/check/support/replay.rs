@@ -14,13 +14,12 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use detsim_record::{
-    Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Txn, TxnOp,
-};
+use detsim_record::{Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals};
+use detsim_spec::model::{Access, Answer, Model, Refusal};
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::takes_space;
 
 use super::ascending::Ascending;
-use super::completion::{Completion, completion};
-use crate::model::{Access, Answer, Model, Refusal};
 
 /// Replays a log, using the revision that members reported after each entry.
 pub(in crate::check) struct Replay<'a> {
@@ -145,21 +144,4 @@ fn revisions(internals: &Internals) -> Ascending<i64> {
         revisions.first(applied.cluster, applied.index, applied.revision);
     }
     revisions
-}
-
-/// Whether the request may need space.
-pub(in crate::check) fn takes_space(call: &Call) -> bool {
-    match call {
-        Call::Put(_) | Call::LeaseGrant { .. } => true,
-        Call::Txn(txn) => has_put(txn),
-        _ => false,
-    }
-}
-
-fn has_put(txn: &Txn) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match op {
-        TxnOp::Put(_) => true,
-        TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
-        TxnOp::Txn(nested) => has_put(nested),
-    })
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, History, Operation, Put, Range};
-
-use crate::check::support::steps::{Step, deletions, each_attempt, had_no_effect, is_whole, taken};
-use crate::model::Span;
+use detsim_spec::model::Span;
+use detsim_spec::outcomes::had_no_effect;
+use detsim_spec::requests::{Step, deletions, is_whole, puts, taken};
 
 /// A put, in the request that has it in one of its branches.
 pub(in crate::check) type Write<'a> = (&'a Operation, &'a Put);
@@ -22,14 +22,11 @@ impl<'a> Writes<'a> {
     pub fn of(history: &'a History, is_wanted: fn(&Put) -> bool) -> Writes<'a> {
         let mut writes = Writes { puts: BTreeMap::new(), deletions: Vec::new() };
         for operation in &history.operations {
-            each_attempt(&operation.call, &mut |attempt| {
-                writes.puts.entry(&attempt.put.key).or_default().push((operation, attempt.put));
-            });
-            for delete in
-                deletions(&operation.call).into_iter().filter(|_| !had_no_effect(operation))
-            {
-                writes.deletions.push((operation, Span::new(&delete.key, &delete.range_end)));
+            for put in puts(&operation.call) {
+                writes.puts.entry(&put.key).or_default().push((operation, put));
             }
+            let spans = deletions(&operation.call).filter(|_| !had_no_effect(operation));
+            writes.deletions.extend(spans.map(|span| (operation, span)));
         }
         writes.puts.retain(|_, puts| puts.iter().any(|(_, put)| is_wanted(put)));
         writes

@@ -10,7 +10,7 @@ use detsim_record::{
 use super::{S, judged};
 use crate::check::script::{Script, begins, ends, follower, found_one, kv, put, us};
 use crate::defects::{DEFECTS, Symptoms};
-use crate::model::Refusal;
+use detsim_spec::model::Refusal;
 
 /// Requires that the first script shows this defect, and that it explains none of the others.
 #[track_caller]

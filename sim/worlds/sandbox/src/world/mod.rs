@@ -16,7 +16,6 @@ use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{
     CLIENTS, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
 };
-use detsim_judge::defects::Workaround;
 use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
@@ -24,6 +23,7 @@ use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
 use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
 use detsim_servers::Server;
 use detsim_servers::tls::{self, NO_HTTP, Tls};
+use detsim_spec::defects::Workaround;
 use detsim_world::options::{CpuCosts, Options};
 use detsim_world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 

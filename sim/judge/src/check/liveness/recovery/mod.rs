@@ -22,10 +22,10 @@ use detsim_record::{
 };
 
 use crate::check::Checker;
-use crate::check::bounds::TERMS_MAX;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::deadlines::TERMS_MAX;
+use detsim_spec::describe;
 
 pub(in crate::check) use self::service::{Service, report_external};
 

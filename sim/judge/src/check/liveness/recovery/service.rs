@@ -16,18 +16,18 @@ use detsim_record::{
 
 use super::space::{self, SpaceEstimate};
 use crate::check::Checker;
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::Deliveries;
-use crate::check::support::completion::{
+use crate::check::support::concurrency::requested;
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::errors::{Meaning, error_of, is_auth_error, may_lack_token, meaning};
+use detsim_spec::model::{Model, Refusal};
+use detsim_spec::outcomes::{
     Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
     is_no_space_error, is_timeout,
 };
-use crate::check::support::concurrency::requested;
-use crate::check::support::describe;
-use crate::check::support::errors::{Meaning, error_of, is_auth_error, may_lack_token, meaning};
-use crate::model::{Model, Refusal};
 
 /// Checks the outcome of every request of the harness's own clients.
 pub(super) fn check(

@@ -11,11 +11,10 @@ use detsim_record::{
     Alarm, AlarmEntry, Blob, Body, Call, History, Internals, MemberIndex, Operation, Outcome,
     PerMember, Put, Time,
 };
-
-use crate::check::bounds::row_bytes;
-use crate::check::support::completion::{Completion, completion, is_no_space_error};
-use crate::check::support::steps::{attempts, deletions, each_attempt, had_no_effect};
-use crate::model::Span;
+use detsim_spec::deadlines::row_bytes;
+use detsim_spec::model::Span;
+use detsim_spec::outcomes::{Completion, completion, had_no_effect, is_no_space_error};
+use detsim_spec::requests::{deletions, puts};
 
 /// What etcd's quota charges for a put beyond its key and value (`kvOverhead`), in bytes.
 const PUT_OVERHEAD: u64 = 256;
@@ -56,7 +55,7 @@ pub(super) fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let cost = |put: &Put| PUT_OVERHEAD + (put.key.0.len() + put.value.0.len()) as u64;
     let mut largest = 0;
     for earlier in refused.filter(|it| !operation.precedes(it)) {
-        let bytes = attempts(&earlier.call).iter().map(|it| cost(it.put)).sum();
+        let bytes = puts(&earlier.call).map(cost).sum();
         if bytes > largest && !is_disarmed(earlier) {
             largest = bytes;
         }
@@ -97,12 +96,12 @@ fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 
         {
             continue;
         }
-        each_attempt(&operation.call, &mut |attempt| {
-            if !is_gone(operation, &attempt.put.key) {
-                let content = attempt.put.key.0.len() + attempt.put.value.0.len();
+        for put in puts(&operation.call) {
+            if !is_gone(operation, &put.key) {
+                let content = put.key.0.len() + put.value.0.len();
                 bytes = bytes.saturating_add(row_bytes(content));
             }
-        });
+        }
     }
     bytes
 }
@@ -112,9 +111,9 @@ fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 
 fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
     let mut replaced = BTreeMap::new();
     for operation in &history.operations {
-        each_attempt(&operation.call, &mut |attempt| {
-            replaced.entry(&attempt.put.key).or_insert(Time::ZERO);
-        });
+        for put in puts(&operation.call) {
+            replaced.entry(&put.key).or_insert(Time::ZERO);
+        }
     }
     for operation in answered(history) {
         let is_by_then = matches!(completion(operation), Completion::Answered(reply)
@@ -122,10 +121,7 @@ fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
         let spans = match &operation.call {
             _ if !is_by_then => continue,
             Call::Put(put) => vec![Span::One(&put.key)],
-            Call::DeleteRange(_) => {
-                let deleted = deletions(&operation.call).into_iter();
-                deleted.map(|delete| Span::new(&delete.key, &delete.range_end)).collect()
-            }
+            Call::DeleteRange(_) => deletions(&operation.call).collect(),
             _ => continue,
         };
         for bounds in spans.into_iter().filter_map(Span::bounds) {

@@ -7,7 +7,7 @@ use detsim_record::{
 use super::*;
 use crate::check::liveness::responsiveness;
 use crate::check::script::{Script, get, put, us};
-use crate::check::support::completion::{NO_SPACE, TOO_LARGE};
+use detsim_spec::outcomes::{NO_SPACE, TOO_LARGE};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))

@@ -3,10 +3,10 @@
 
 use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
 
-use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::deadlines::REDIAL;
+use detsim_spec::describe;
 
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 

@@ -16,14 +16,14 @@ use std::time::Duration;
 use detsim_record::{
     CheckReport, Exemption, History, Internals, Operation, Outcome, Rule, Time, Waiver,
 };
+use detsim_spec::describe;
+use detsim_spec::model::Model;
+use detsim_spec::outcomes::{TOO_LARGE, is_client_timeout, is_no_space_error};
+use detsim_spec::requests::takes_space;
 
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{TOO_LARGE, is_client_timeout, is_no_space_error};
-use crate::check::support::describe;
-use crate::check::support::replay::takes_space;
-use crate::model::Model;
 
 /// Checks that requests are answered in time.
 pub(in crate::check) fn check(

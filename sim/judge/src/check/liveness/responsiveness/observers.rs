@@ -10,7 +10,7 @@ use detsim_record::{
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::concurrency::requested;
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// A leader key's create revision and mod revision. Each change of an election increases them.
 type Position = (i64, i64);

@@ -4,7 +4,7 @@ use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Tim
 
 use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// Checks each member that was asked to stop while it led several voters.
 pub(super) fn check(

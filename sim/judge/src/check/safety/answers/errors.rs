@@ -6,15 +6,15 @@ use detsim_record::{
 };
 
 use super::{Fit, Known, members, require, waits};
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Needs;
-use crate::check::support::completion::{INVALID_TOKEN, NO_SPACE};
-use crate::check::support::errors::{
-    CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
-};
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
-use crate::model::Refusal;
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::errors::{
+    CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
+};
+use detsim_spec::model::Refusal;
+use detsim_spec::outcomes::{INVALID_TOKEN, NO_SPACE};
 
 /// Checks an error that such a call can get.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {

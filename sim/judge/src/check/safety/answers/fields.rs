@@ -13,8 +13,8 @@ use super::members::{member_list, moved_leader, named_leader};
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::requested;
-use crate::check::support::describe;
-use crate::model::Span;
+use detsim_spec::describe;
+use detsim_spec::model::Span;
 
 /// A member takes no proposals while it is so many entries behind with applying
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).

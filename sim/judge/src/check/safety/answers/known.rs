@@ -7,6 +7,7 @@ use detsim_record::{
     Blob, Body, Call, Command, History, Imported, MemberIndex, Operation, RaftState, ServerProcess,
     Time,
 };
+use detsim_spec::outcomes::had_no_effect;
 
 use crate::check::health::Health;
 use crate::check::safety::linearizability::Timeline;
@@ -15,7 +16,6 @@ use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::floors::Floors;
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
-use crate::check::support::steps::had_no_effect;
 
 /// The evidence about one cluster.
 pub(in crate::check) struct Known<'a> {

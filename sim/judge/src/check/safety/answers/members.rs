@@ -4,8 +4,8 @@ use detsim_record::{Body, Call, MemberEntry, Operation, RaftRole};
 
 use super::fields::are_distinct;
 use super::{Fit, Known, require};
-use crate::check::bounds::CLOCK_RESOLUTION;
 use crate::check::health::Needs;
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// `membership` compares the list with the log. Without one, it can only be compared with the
 /// first.

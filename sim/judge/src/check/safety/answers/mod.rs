@@ -18,8 +18,8 @@ pub(in crate::check) use self::known::Known;
 use self::waits::Waits;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-use crate::check::support::errors::{applies, bare, error_of};
+use detsim_spec::describe;
+use detsim_spec::errors::{applies, bare, error_of};
 
 /// Why an answer fits no state, as a clause.
 type Fit = Result<(), String>;

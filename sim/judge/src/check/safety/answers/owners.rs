@@ -14,8 +14,8 @@ use crate::check::Report;
 use crate::check::report::Evidence;
 use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::concurrency::{Entrants, requested};
-use crate::check::support::describe;
-use crate::check::support::steps::{Step, Taken, taken};
+use detsim_spec::describe;
+use detsim_spec::requests::{Step, Taken, taken};
 
 /// For each lock or election and token: the last revision at which it was shown, and by whom.
 type Contenders<'a> = BTreeMap<(&'a [u8], i64), (i64, &'a Operation)>;

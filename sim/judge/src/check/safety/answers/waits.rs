@@ -9,7 +9,7 @@ use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Tim
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::{Entrants, oldest, requested};
-use crate::model::{Model, Span};
+use detsim_spec::model::{Model, Span};
 
 /// By contender's key and create revision, the revision from which no older contender was left.
 type Turns<'a> = BTreeMap<(&'a Blob, i64), i64>;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_record::{Activity, App, Blob, Body, Call, FaultKind, History, Operation, Time};
 
 use super::watches::{AppWatch, watches_of};
-use crate::check::support::steps::{Step, taken};
+use detsim_spec::requests::{Step, taken};
 
 /// etcd creates a watch on a compacted revision, and cancels it well within this time.
 const CANCELLED_WITHIN: Duration = Duration::from_millis(500);

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{Body, Call, Command, History, Internals, Tenure, Time};
+use detsim_spec::requests::leases_of;
 
 use crate::check::support::concurrency::requested;
-use crate::model::leases_of;
 
 /// The lease on which a tenure rests, and whether it is alive at a time. Of several that the
 /// application had in use when the tenure began, one that has ended comes first.

@@ -10,8 +10,8 @@ use detsim_record::{
 };
 
 use super::watches::{end_of_process, watches_of};
-use crate::check::support::completion::INVALID_TOKEN;
-use crate::check::support::errors::error_of;
+use detsim_spec::errors::error_of;
+use detsim_spec::outcomes::INVALID_TOKEN;
 
 /// A member is stale if it lacks a revision that a client has known for this long.
 const STALE_AFTER: Duration = Duration::from_secs(1);

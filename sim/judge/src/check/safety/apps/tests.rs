@@ -7,7 +7,7 @@ use detsim_record::{
 
 use super::*;
 use crate::check::script::{Script, begins, ends, put, us};
-use crate::model::Model;
+use detsim_spec::model::Model;
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.
 fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use detsim_record::{App, Call, History, OpId, Operation, Rule, Time, Watch, Watched, words};
 
 use crate::check::report::{Evidence, Report};
-use crate::check::support::steps::{Step, taken};
-use crate::model::{Change, Model, Span};
+use detsim_spec::model::{Change, Model, Span};
+use detsim_spec::requests::{Step, taken};
 
 /// An application may take this long to repeat a read that has failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -189,10 +189,12 @@ impl Gap<'_> {
 
     /// The keys that the application has read, each with the revision.
     fn reads(&self) -> impl Iterator<Item = (Span<'_>, i64)> {
-        let steps =
-            self.calls.iter().filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
-        steps.filter_map(|step| {
-            let Step::Range { range, revision, .. } = step else { return None };
+        let answered = self.calls.iter().filter_map(|it| Some((&it.call, it.reply()?)));
+        let steps = answered.flat_map(|(call, reply)| {
+            taken(call, reply).steps.into_iter().map(|step| (step, reply.header.revision))
+        });
+        steps.filter_map(|(step, revision)| {
+            let Step::Range { range, .. } = step else { return None };
             let revision = if range.revision > 0 { range.revision } else { revision };
             (!range.count_only).then(|| (Span::new(&range.key, &range.range_end), revision))
         })

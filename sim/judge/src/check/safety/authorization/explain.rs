@@ -7,9 +7,9 @@ use detsim_record::{Call, Operation, Outcome, Rule, Time};
 
 use super::{Authorization, needs};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::DENIED;
-use crate::check::support::describe;
-use crate::model::users::Users;
+use detsim_spec::describe;
+use detsim_spec::model::users::Users;
+use detsim_spec::outcomes::DENIED;
 
 /// An operation that is being checked.
 #[derive(Clone, Copy)]

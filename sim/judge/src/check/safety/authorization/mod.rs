@@ -26,10 +26,10 @@ use self::replies::Claim;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{DENIED, OLD};
-use crate::check::support::describe;
-use crate::check::support::errors::{NO_USER, bare};
-use crate::model::users::{NO_END, Need, Users, key_needs};
+use detsim_spec::describe;
+use detsim_spec::errors::{NO_USER, bare};
+use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
+use detsim_spec::outcomes::{DENIED, OLD};
 
 /// The start key of a watch whose key is empty.
 static FIRST: Blob = Blob::short(b"\0");

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use detsim_record::{AuthCall, Call, Command, History, Internals, OpId, Operation, Outcome, Time};
 
 use crate::check::support::attribution::is_same_request;
-use crate::check::support::completion::{Completion, completion};
 use crate::check::support::progress::applied_by;
-use crate::model::users::Users;
+use detsim_spec::model::users::Users;
+use detsim_spec::outcomes::{Completion, completion};
 
 /// More possible states than this at one time end the check.
 const STATES_MAX: usize = 512;

@@ -2,8 +2,8 @@
 
 use detsim_record::{AuthCall, Body, Call, Operation, Outcome, Reply, Rule};
 
-use crate::check::support::errors::NOT_ENABLED;
-use crate::model::users::{REFUSALS, ROOT, Users};
+use detsim_spec::errors::NOT_ENABLED;
+use detsim_spec::model::users::{REFUSALS, ROOT, Users};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 

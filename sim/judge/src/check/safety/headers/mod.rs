@@ -14,10 +14,10 @@ use detsim_record::{
 };
 
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::{Checker, obligations};
-use crate::model::{NOT_PRIMARY, Refusal, with_code};
+use detsim_spec::describe;
+use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 
 /// An operation that was answered, with the header of its reply.
 type Answered<'a> = (&'a Operation, Header);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use detsim_record::{History, Time};
 
-use crate::check::bounds::CLOCK_RESOLUTION;
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// The periods in which monotonic clocks ran fast.
 pub(super) struct Clocks(Vec<FastPeriod>);

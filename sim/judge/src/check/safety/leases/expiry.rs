@@ -6,10 +6,10 @@ use std::time::Duration;
 use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
 use super::life::{self, LeaseObservation, Life};
-use crate::check::bounds::{Bounds, CLOCK_RESOLUTION};
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
+use detsim_spec::describe;
 
 /// A run waits for the leases whose TTL ends within this time.
 const AWAITED: Duration = Duration::from_secs(5);

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
+use detsim_record::{Body, Call, History, Operation, Outcome, Time};
+use detsim_spec::deadlines::IN_FLIGHT;
+use detsim_spec::errors::REFUSED;
+use detsim_spec::model::Refusal;
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::{Step, leases_of, taken};
 
-use super::{Signs, is_refused};
-use crate::check::bounds::IN_FLIGHT;
+use super::is_refused;
 use crate::check::health::{Health, Needs};
-use crate::check::support::completion::{Completion, completion};
-use crate::check::support::errors::REFUSED;
-use crate::model::{Refusal, leases_of};
 
 /// A reply that shows that a lease exists.
 #[derive(Clone, Copy, Debug)]
@@ -177,13 +178,8 @@ fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
         }
         missing(operation, &mut about);
     }
-    let mut signs: Signs<'_> = BTreeMap::new();
-    for operation in &history.operations {
-        attached(operation, &mut signs);
-        seen(operation, &mut signs);
-    }
-    for (id, signs) in signs {
-        about.entry(id).or_default().signs.extend(signs);
+    for (id, sign) in history.operations.iter().flat_map(used) {
+        about.entry(id).or_default().signs.push(sign);
     }
     about
 }
@@ -246,62 +242,34 @@ fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence
     if !is_refused(operation, Refusal::LeaseNotFound) {
         return;
     }
-    if let [id] = leases_of(&operation.call)[..] {
+    if let [id] = Vec::from_iter(leases_of(&operation.call))[..] {
         let what = "was refused because the lease is gone";
         about.entry(id).or_default().ends.push(End { operation, what, is_definite: true });
     }
 }
 
-/// Records a lease as alive if a put attached a key to it.
-fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
-    let Completion::Answered(reply) = completion(operation) else { return };
-    let mut note = |lease: i64| {
-        if lease != 0 {
-            let sign =
-                LeaseObservation { operation, what: "attached a key to it", is_of_key: false };
-            signs.entry(lease).or_default().push(sign);
-        }
-    };
-    match (&operation.call, &reply.body) {
-        (Call::Put(put), _) => note(put.lease),
-        (Call::Txn(txn), Body::Txn(reply)) => {
-            let ops = if reply.succeeded { &txn.success } else { &txn.failure };
-            for op in ops {
-                if let TxnOp::Put(put) = op {
-                    note(put.lease);
-                }
+/// The leases that a linearizable answer shows to be alive: those to which it has attached a key,
+/// and those of the current keys that it has read.
+fn used(operation: &Operation) -> Vec<(i64, LeaseObservation<'_>)> {
+    let reply = operation.reply().filter(|_| operation.call.is_linearizable());
+    let mut signs = Vec::new();
+    for step in reply.into_iter().flat_map(|reply| taken(&operation.call, reply).steps) {
+        match step {
+            Step::Put { put, .. } => {
+                let what = "attached a key to it";
+                signs.push((put.lease, LeaseObservation { operation, what, is_of_key: false }));
             }
-        }
-        _ => {}
-    }
-}
-
-/// Records a lease as alive if a linearizable read of the current revision returned one of its
-/// keys.
-fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
-    let Completion::Answered(reply) = completion(operation) else { return };
-    if !operation.call.is_linearizable_read() {
-        return;
-    }
-    let mut note = |kvs: &[KeyValue]| {
-        for kv in kvs.iter().filter(|kv| kv.lease != 0) {
-            let sign =
-                LeaseObservation { operation, what: "shows a key attached to it", is_of_key: true };
-            signs.entry(kv.lease).or_default().push(sign);
-        }
-    };
-    match (&operation.call, &reply.body) {
-        (Call::Range(range), Body::Range(body)) if range.revision == 0 => note(&body.kvs),
-        (Call::Txn(txn), Body::Txn(reply)) => {
-            let ops = if reply.succeeded { &txn.success } else { &txn.failure };
-            for pair in ops.iter().zip(&reply.responses) {
-                if let (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) = pair
-                    && range.revision == 0
-                {
-                    note(&reply.kvs);
-                }
+            Step::Range { range, reply } if range.revision == 0 => {
+                let sign = LeaseObservation {
+                    operation,
+                    what: "shows a key attached to it",
+                    is_of_key: true,
+                };
+                signs.extend(reply.kvs.iter().map(|kv| (kv.lease, sign)));
             }
+            _ => {}
         }
-        _ => {}
     }
+    signs.retain(|(id, _)| *id != 0);
+    signs
 }

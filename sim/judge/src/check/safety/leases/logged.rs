@@ -12,8 +12,8 @@ use super::life::Life;
 use super::terms::Terms;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
 use crate::check::support::progress::Progress;
+use detsim_spec::describe;
 
 pub(super) struct Logged<'a> {
     pub log: &'a Progress<'a>,

@@ -18,26 +18,26 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use detsim_record::{
     Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Outcome,
     Rule, Time, Unknown, Waiver,
 };
+use detsim_spec::describe;
+use detsim_spec::model::Refusal;
+use detsim_spec::outcomes::{Completion, completion, is_one_cluster};
+use detsim_spec::requests::puts;
 
 use self::clocks::Clocks;
 pub use self::expiry::abandoned_leases;
-use self::life::{End, LeaseObservation, Life};
+use self::life::{End, Life};
 use self::terms::Terms;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{Completion, completion, is_one_cluster};
-use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
-use crate::check::support::steps::attempts;
 use crate::check::{Checker, obligations};
-use crate::model::Refusal;
 
 /// Checks every lease.
 pub(in crate::check) fn check(
@@ -318,12 +318,8 @@ fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
     completion(operation) == Completion::Refused(refusal)
 }
 
-/// Observations by lease id.
-type Signs<'a> = BTreeMap<i64, Vec<LeaseObservation<'a>>>;
-
 /// The keys that puts attached to leases, in whichever branch, with whatever outcome.
 fn attachments(history: &History) -> BTreeSet<(i64, &Blob)> {
-    let puts =
-        history.operations.iter().flat_map(|it| attempts(&it.call)).map(|attempt| attempt.put);
-    puts.filter(|put| put.lease != 0).map(|put| (put.lease, &put.key)).collect()
+    let all = history.operations.iter().flat_map(|it| puts(&it.call));
+    all.filter(|put| put.lease != 0).map(|put| (put.lease, &put.key)).collect()
 }

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{History, KeyValue, Operation, Rule};
+use detsim_spec::describe;
+use detsim_spec::outcomes::had_no_effect;
+use detsim_spec::requests::{Step, compared_version, taken};
 
 use crate::check::report::{Evidence, Violation};
-use crate::check::support::describe;
-use crate::check::support::steps::{Step, compared_version, had_no_effect, taken};
 use crate::check::support::writes::Writes;
 
 /// Returns one violation for each wrong answer. Where the pass could only say that an answer is

@@ -4,29 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{
-    Body, Call, History, Moment, Operation, Put, Reply, Rule, Time, TxnOp, UNRECORDED,
-};
+use detsim_record::{Body, Call, History, Moment, Operation, Reply, Time, UNRECORDED, words};
+use detsim_spec::deadlines::ENDLESS_TTL_S;
+use detsim_spec::describe;
+use detsim_spec::model::{Model, Refusal};
+use detsim_spec::outcomes::{Completion, completion, resolved};
+use detsim_spec::requests::{has_changes, puts, ranges};
 
-use crate::check::report::{Evidence, Violation};
-use crate::check::support::agreement::Disagreement;
-use crate::check::support::completion::{Completion, completion, resolved};
-use crate::check::support::describe;
-use crate::check::support::steps::has_changes;
-use crate::check::support::steps::ranges;
-use crate::check::support::unrecorded::ENDLESS_TTL_S;
-use crate::model::{Model, Refusal};
-
-/// What an operation's outcome implies about the state it ran in.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Claim<'a> {
-    /// The operation returned this reply.
-    Reply(&'a Reply),
-    /// The operation was refused for this reason.
-    Refusal(Refusal),
-    /// The outcome is unknown.
-    None,
-}
+use crate::check::report::Violation;
 
 /// An operation to place.
 #[derive(Clone, Debug)]
@@ -36,7 +21,7 @@ pub(super) struct Item<'a> {
     /// The request.
     pub call: Call,
     /// The observed outcome.
-    pub claim: Claim<'a>,
+    pub claim: Completion<'a>,
     /// The earliest time at which the operation can take effect.
     pub invoked: Moment,
     /// The latest time at which the operation can take effect.
@@ -52,34 +37,7 @@ impl Item<'_> {
     pub fn describe(&self) -> String {
         match self.operation {
             Some(operation) => describe::operation(operation),
-            None => format!("the expiry of a lease ({})", describe::call(&self.call)),
-        }
-    }
-
-    /// Why the current state contradicts the claim, if it does. `result` is the model's result for
-    /// the call.
-    pub fn mismatch(
-        &self,
-        model: &Model,
-        result: &Result<crate::model::Answer, Refusal>,
-    ) -> Option<Disagreement> {
-        let wrong = |text| Some(Disagreement { rule: Rule::WrongReply, text });
-        match (self.claim, result) {
-            (Claim::Reply(reply), Ok(answer)) => {
-                crate::check::support::agreement::disagreement(&self.call, answer, reply)
-            }
-            (Claim::Reply(_), Err(refusal)) => {
-                wrong(format!("it succeeded, but should have failed with: {}", refusal.text()))
-            }
-            (Claim::Refusal(refusal), Err(first))
-                if refusal == *first || model.refusals(&self.call).contains(&refusal) =>
-            {
-                None
-            }
-            (Claim::Refusal(refusal), _) => {
-                wrong(format!("it failed with an error that does not apply: {}", refusal.text()))
-            }
-            (Claim::None, _) => None,
+            None => format!("the expiry of a lease ({})", words::call(&self.call)),
         }
     }
 }
@@ -105,29 +63,20 @@ pub(super) fn items(history: &History) -> Items<'_> {
         }
         let stateless = empty.refusals(&operation.call).into_iter().find(|r| r.is_static());
         match (completion(operation), stateless) {
-            (Completion::Failed, _) | (Completion::Unknown, Some(_)) => {}
-            (Completion::Refused(refusal), Some(expected)) if refusal == expected => {}
-            (Completion::Answered(_) | Completion::Refused(_), Some(expected)) => {
-                let text = format!("it should have failed with {:?}", expected.text());
-                items.impossible.push(impossible(operation, &text));
+            (Completion::Failed, _) => {}
+            (claim, Some(refusal)) => {
+                let wrong = empty.disagreement(&operation.call, &Err(refusal), claim);
+                items.impossible.extend(wrong.map(|wrong| Violation::of(operation, wrong)));
             }
-            (Completion::Refused(refusal), None) if refusal.is_static() => {
-                let text =
-                    format!("it failed with an error that does not apply: {}", refusal.text());
-                items.impossible.push(impossible(operation, &text));
-            }
-            (Completion::Answered(reply), None) => {
+            (claim @ Completion::Answered(reply), None) => {
                 items.expiry(operation, &kept);
-                items.required.push(required(operation, Claim::Reply(reply), met(reply)));
+                items.required.push(required(operation, claim, met(reply)));
             }
-            (Completion::Refused(refusal), None) => {
-                let claim = Claim::Refusal(refusal);
+            (claim @ Completion::Refused(_), None) => {
                 items.required.push(required(operation, claim, (i64::MIN, i64::MAX)));
             }
             (Completion::Unknown, None) => {
-                if operation.call.is_mutation()
-                    && let Some(call) = resolved(operation)
-                {
+                if let Some(call) = resolved(operation).filter(Call::is_mutation) {
                     items.expiry(operation, &kept);
                     items.optional.push(optional(Some(operation), call, operation.invocation()));
                 }
@@ -157,7 +106,7 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
         match &operation.call {
             _ if completion(operation) != Completion::Refused(Refusal::Compacted) => {}
             Call::Compact { revision, .. } => shown.extend([(*revision).max(1)]),
-            call => shown.extend(ranges(call).iter().map(|it| it.revision.saturating_add(1))),
+            call => shown.extend(ranges(call).map(|it| it.revision.saturating_add(1))),
         }
     }
     shown.split_off(&1)
@@ -192,7 +141,7 @@ fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
     kept
 }
 
-fn required<'a>(operation: &'a Operation, claim: Claim<'a>, met: (i64, i64)) -> Item<'a> {
+fn required<'a>(operation: &'a Operation, claim: Completion<'a>, met: (i64, i64)) -> Item<'a> {
     let call = resolved(operation).unwrap_or_else(|| operation.call.clone());
     let (invoked, returned) = (operation.invocation(), operation.completion());
     Item { operation: Some(operation), call, claim, invoked, returned, due: invoked.at, met }
@@ -203,19 +152,11 @@ fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<
     Item {
         operation,
         call,
-        claim: Claim::None,
+        claim: Completion::Unknown,
         invoked,
         returned: Moment::NEVER,
         due: invoked.at,
         met,
-    }
-}
-
-fn impossible(operation: &Operation, text: &str) -> Violation {
-    Violation {
-        rule: Rule::WrongReply,
-        evidence: Evidence::of(&[operation]),
-        explanation: format!("{}: {text}", describe::operation(operation)),
     }
 }
 
@@ -235,30 +176,6 @@ pub(super) fn met(reply: &Reply) -> (i64, i64) {
     (before, before)
 }
 
-/// Calls `visit` with every put that the call may do.
-pub(super) fn puts<'a>(call: &'a Call, visit: &mut impl FnMut(&'a Put)) {
-    fn branch<'a>(ops: &'a [TxnOp], visit: &mut impl FnMut(&'a Put)) {
-        for op in ops {
-            match op {
-                TxnOp::Put(put) => visit(put),
-                TxnOp::Txn(txn) => {
-                    branch(&txn.success, visit);
-                    branch(&txn.failure, visit);
-                }
-                TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
-            }
-        }
-    }
-    match call {
-        Call::Put(put) => visit(put),
-        Call::Txn(txn) => {
-            branch(&txn.success, visit);
-            branch(&txn.failure, visit);
-        }
-        _ => {}
-    }
-}
-
 /// State that can change without a new revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
@@ -270,26 +187,11 @@ pub(super) enum Resource {
 
 /// Whether the call's outcome depends on the resource or changes it.
 pub(super) fn touches(call: &Call, resource: Resource) -> bool {
-    fn branch(ops: &[TxnOp], resource: Resource) -> bool {
-        ops.iter().any(|op| match (op, resource) {
-            (TxnOp::Put(put), Resource::Lease(id)) => put.lease == id,
-            (TxnOp::Range(range), Resource::Compaction) => range.revision != 0,
-            (TxnOp::Txn(txn), _) => {
-                branch(&txn.success, resource) || branch(&txn.failure, resource)
-            }
-            _ => false,
-        })
-    }
-    match (call, resource) {
-        (Call::Put(put), Resource::Lease(id)) => put.lease == id,
-        (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }, Resource::Lease(other)) => {
-            *id == other
+    self::resource(call) == Some(resource)
+        || match resource {
+            Resource::Lease(id) => puts(call).any(|put| put.lease == id),
+            Resource::Compaction => ranges(call).any(|range| range.revision != 0),
         }
-        (Call::Range(range), Resource::Compaction) => range.revision != 0,
-        (Call::Compact { .. }, Resource::Compaction) => true,
-        (Call::Txn(txn), _) => branch(&txn.success, resource) || branch(&txn.failure, resource),
-        _ => false,
-    }
 }
 
 /// The resource that a call changes when it takes no revision.

@@ -20,16 +20,15 @@ use detsim_record::words::counted;
 use detsim_record::{
     Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Time, Unknown,
 };
-
+use detsim_spec::model::Model;
+use detsim_spec::outcomes::Completion;
 pub(in crate::check) use timeline::{Basis, Timeline};
 
-use self::items::{Claim, Items, items};
+use self::items::{Items, items};
 use self::observed::Observed;
 use self::search::{Found, Obstacle, search};
-use crate::check::Checker;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report, Violation};
-use crate::model::Model;
+use crate::check::{Checker, obligations};
 
 /// The search budget per operation of the search for the longest order.
 const STEPS_PER_OPERATION: u64 = 200;
@@ -201,10 +200,11 @@ fn timeline(
         let before = timeline.model.revision();
         let result = timeline.model.apply(&item.call);
         assert!(
-            item.mismatch(&timeline.model, &result).is_none() && earliest <= item.returned,
+            timeline.model.disagreement(&item.call, &result, item.claim).is_none()
+                && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
-        if matches!(item.claim, Claim::Reply(_)) && item.met.0 == item.met.1 {
+        if matches!(item.claim, Completion::Answered(_)) && item.met.0 == item.met.1 {
             certain = certain.max(item.invoked.at);
         }
         timeline.note(certain, item.invoked.at);

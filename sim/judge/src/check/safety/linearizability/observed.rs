@@ -6,16 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, Reply, TxnOpReply, TxnReply,
-    UNRECORDED, Watch, WatchMessage,
+    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, Reply, UNRECORDED, Watch, WatchMessage,
 };
+use detsim_spec::answers::is_consistent_with;
+use detsim_spec::model::{Change, Model, Span};
+use detsim_spec::requests::{puts, ranges, taken};
 
-use super::items::puts;
 use crate::check::safety::watch::delivered_up_to;
-use crate::check::support::agreement::disagreement;
-use crate::check::support::steps::ranges;
-use crate::check::support::unrecorded::is_consistent_with;
-use crate::model::{Change, Model, Span};
 
 /// Observed changes, by revision and key. `None` is a delete.
 #[derive(Clone, Debug, Default)]
@@ -72,10 +69,10 @@ impl Observed {
         let mut observed = Observed::default();
         let mut watches: BTreeMap<OpId, (&Watch, i64)> = BTreeMap::new();
         for operation in &history.operations {
-            puts(&operation.call, &mut |put| observed.requested(put));
+            puts(&operation.call).for_each(|put| observed.requested(put));
             if let Some(Outcome::Ok(reply)) = &operation.outcome {
                 observed.newest = observed.newest.max(reply.header.revision);
-                observed.body(&reply.body);
+                observed.reply(&operation.call, reply);
                 if operation.call.is_serializable_read() {
                     let reads = observed.local_reads.entry(reply.header.revision).or_default();
                     reads.push((operation.call.clone(), reply.clone()));
@@ -151,7 +148,7 @@ impl Observed {
         let mut reads = self.local_reads.get(&revision).into_iter().flatten();
         if changes.iter().any(|change| self.rules_out(change, revision))
             || reads.any(|(call, reply)| {
-                disagreement(call, &model.read_at(call, revision), reply).is_some()
+                model.read_at(call, revision).disagreement(call, reply).is_some()
             })
             || orders.any(|(first, second)| position(first) > position(second))
         {
@@ -222,39 +219,20 @@ impl Observed {
         }
     }
 
-    fn body(&mut self, body: &Body) {
-        match body {
-            Body::Range(reply) => self.key_values(&reply.kvs, true),
-            Body::Put { prev_kv: Some(kv) } => self.key_value(kv, false),
-            Body::DeleteRange { prev_kvs, .. } => self.key_values(prev_kvs, false),
-            Body::Txn(reply) => self.txn(reply),
+    fn reply(&mut self, call: &Call, reply: &Reply) {
+        for step in taken(call, reply).steps {
+            let (pairs, lacks_values) = step.kvs();
+            pairs.iter().for_each(|kv| self.key_value(kv, lacks_values));
+        }
+        match &reply.body {
             Body::Observed(all) => all.iter().for_each(|it| self.key_value(&it.kv, false)),
             &Body::Snapshot { revision, index: 2.., .. } => self.newest = self.newest.max(revision),
             _ => {}
         }
     }
 
-    fn txn(&mut self, reply: &TxnReply) {
-        for response in &reply.responses {
-            match response {
-                TxnOpReply::Range { reply, .. } => self.key_values(&reply.kvs, true),
-                TxnOpReply::Put { prev_kv: Some(kv), .. } => self.key_value(kv, false),
-                TxnOpReply::Put { prev_kv: None, .. } => {}
-                TxnOpReply::DeleteRange { prev_kvs, .. } => self.key_values(prev_kvs, false),
-                TxnOpReply::Txn(reply) => self.txn(reply),
-            }
-        }
-    }
-
-    fn key_values(&mut self, kvs: &[KeyValue], may_be_stripped: bool) {
-        for kv in kvs {
-            self.key_value(kv, may_be_stripped);
-        }
-    }
-
-    /// Records a pair. An empty value in a range reply may be due to `keys_only`.
-    fn key_value(&mut self, kv: &KeyValue, may_be_stripped: bool) {
-        let is_stripped = may_be_stripped && kv.value.is_empty();
+    /// Records a pair, whose value `keys_only` may have stripped.
+    fn key_value(&mut self, kv: &KeyValue, is_stripped: bool) {
         self.note(kv.mod_revision, &kv.key, Some(Seen { kv: kv.clone(), is_stripped }));
     }
 

@@ -6,8 +6,8 @@ use detsim_record::{History, Operation, Reply, Rule, words};
 
 use super::items::met;
 use crate::check::report::{Evidence, Violation};
-use crate::check::support::describe;
 use crate::check::support::real_time::HighestRevisions;
+use detsim_spec::describe;
 
 /// One violation for each such operation.
 pub(super) fn find(history: &History) -> Vec<Violation> {

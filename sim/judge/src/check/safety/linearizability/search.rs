@@ -16,13 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use detsim_record::{Blob, LongestOrder, Moment, Rule};
+use detsim_spec::answers::Disagreement;
+use detsim_spec::model::{Checkpoint, Model};
+use detsim_spec::outcomes::Completion;
+use detsim_spec::requests::{puts, ranges};
 
 use super::calls::Calls;
-use super::items::{Claim, Item, Items, puts, resource, touches};
+use super::items::{Item, Items, resource, touches};
 use super::observed::Observed;
-use crate::check::support::agreement::{Disagreement, disagreement};
-use crate::check::support::steps::ranges;
-use crate::model::{Checkpoint, Model};
 
 /// How a search ended.
 pub(super) enum Found {
@@ -124,15 +125,15 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(items: &'a Items<'a>, model: Model, observed: Option<&'a Observed>) -> Search<'a> {
         let count = items.required.len();
-        assert!(items.required.iter().all(|item| !matches!(item.claim, Claim::None)));
+        assert!(items.required.iter().all(|item| !matches!(item.claim, Completion::Unknown)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
         let mut by_due: Vec<usize> = (0..count).collect();
         by_due.sort_by_key(|&item| items.required[item].met.1);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
         for (index, item) in items.optional.iter().enumerate() {
-            puts(&item.call, &mut |put| {
+            for put in puts(&item.call) {
                 putters.entry(&put.key).or_default().push(count + index);
-            });
+            }
         }
         let all = items.required.iter().chain(&items.optional);
         let reads_past = all.flat_map(|item| ranges(&item.call)).any(|range| range.revision > 0)
@@ -214,11 +215,11 @@ impl<'a> Search<'a> {
     /// Why a required item has no place, now that the state has passed its revision.
     fn passed_over(&self, item: usize) -> Disagreement {
         let Item { call, claim, met: (_, high), .. } = &self.items.required[item];
-        if let Claim::Reply(reply) = claim
+        if let Completion::Answered(reply) = claim
             && call.is_linearizable_read()
             && self.model.refusals(call).is_empty()
             && *high > 0
-            && let Some(found) = disagreement(call, &self.model.read_at(call, *high), reply)
+            && let Some(found) = self.model.read_at(call, *high).disagreement(call, reply)
         {
             return found;
         }
@@ -284,7 +285,7 @@ impl<'a> Search<'a> {
     fn try_apply(&mut self, item: usize) -> Option<Disagreement> {
         let item = self.item(item);
         let result = self.model.apply(&item.call);
-        item.mismatch(&self.model, &result)
+        self.model.disagreement(&item.call, &result, item.claim)
     }
 
     /// The state-changing items that can be placed next; the best is last.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use detsim_record::{Blob, KeyValue, Time};
 
 use crate::check::support::progress::Effect;
-use crate::model::Model;
+use detsim_spec::model::Model;
 
 /// The source of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

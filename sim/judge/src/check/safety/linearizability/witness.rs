@@ -10,20 +10,19 @@
 use std::cmp::Reverse;
 
 use detsim_record::{
-    Body, Call, Command, Committed, History, Internals, Moment, OpId, Operation, Reply,
+    Call, Command, Committed, History, Internals, Moment, OpId, Operation, Rule, words,
 };
-use detsim_record::{Rule, words};
+use detsim_spec::answers::Disagreement;
+use detsim_spec::describe;
+use detsim_spec::errors::error_of;
+use detsim_spec::model::{Model, Refusal};
+use detsim_spec::outcomes::{Completion, completion};
 
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
-use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::attribution::{doubt, is_same_request};
-use crate::check::support::completion::{Completion, completion};
-use crate::check::support::describe;
 use crate::check::support::progress::Effect;
 use crate::check::support::replay::Replay;
-use crate::check::support::steps::has_changes;
-use crate::model::{Model, Refusal};
 
 /// The result of verifying the log.
 pub(super) struct WitnessResult {
@@ -97,13 +96,7 @@ struct Placed {
 #[derive(Clone, Copy)]
 struct UnloggedOp<'a> {
     operation: &'a Operation,
-    claim: Claim<'a>,
-}
-
-#[derive(Clone, Copy)]
-enum Claim<'a> {
-    Reply(&'a Reply),
-    Refusal(Refusal),
+    claim: Completion<'a>,
 }
 
 struct Pass<'a> {
@@ -135,8 +128,8 @@ impl UnloggedOp<'_> {
     /// The reply's revision; 0 for a refusal.
     fn revision(&self) -> i64 {
         match self.claim {
-            Claim::Reply(reply) => reply.header.revision,
-            Claim::Refusal(_) => 0,
+            Completion::Answered(reply) => reply.header.revision,
+            _ => 0,
         }
     }
 }
@@ -222,15 +215,16 @@ impl<'a> Pass<'a> {
             let is_read = operation.call.is_linearizable_read();
             match completion(operation) {
                 Completion::Answered(reply) if is_read => {
-                    self.reads.push(UnloggedOp { operation, claim: Claim::Reply(reply) });
+                    self.reads.push(UnloggedOp { operation, claim: Completion::Answered(reply) });
                     self.by_return.push(operation);
                 }
                 Completion::Refused(refusal) if is_read || operation.call.is_mutation() => {
                     if !refusal.is_static() {
-                        self.refused.push(UnloggedOp { operation, claim: Claim::Refusal(refusal) });
+                        self.refused
+                            .push(UnloggedOp { operation, claim: Completion::Refused(refusal) });
                         self.by_return.push(operation);
                     } else if !self.timeline.model.refusals(&operation.call).contains(&refusal) {
-                        self.refused_without_reason(operation, refusal);
+                        self.give_up(operation, needless(operation));
                     }
                 }
                 _ => {}
@@ -242,15 +236,6 @@ impl<'a> Pass<'a> {
         self.reads.sort_by_key(by);
         self.refused.sort_by_key(by);
         self.by_return.sort_by_cached_key(|operation| operation.completion());
-    }
-
-    fn refused_without_reason(&mut self, operation: &Operation, refusal: Refusal) {
-        let text = format!(
-            "{} failed with an error that does not apply: {}",
-            describe::operation(operation),
-            refusal.text()
-        );
-        self.violate(Rule::WrongReply, &[operation], text);
     }
 
     fn push(&mut self, operation: &Operation, gap: usize, is_entry: bool) {
@@ -285,7 +270,7 @@ impl<'a> Pass<'a> {
             && !is_registration(self.history, call)
         {
             let explanation =
-                format!("no client sent log entry {} ({})", entry.index, describe::call(call));
+                format!("no client sent log entry {} ({})", entry.index, words::call(call));
             let evidence = Evidence::internal(Vec::new(), entry.at);
             self.violations.push(Violation { rule: Rule::UnowedWrite, evidence, explanation });
         }
@@ -296,7 +281,7 @@ impl<'a> Pass<'a> {
         &mut self,
         operation: &'a Operation,
         entry: &Committed,
-        result: Option<Result<crate::model::Answer, Refusal>>,
+        result: Option<Result<detsim_spec::model::Answer, Refusal>>,
     ) {
         let Some(result) = result else {
             if matches!(completion(operation), Completion::Answered(_))
@@ -317,35 +302,12 @@ impl<'a> Pass<'a> {
                 "{} differs from its log entry {}, which holds {}",
                 describe::operation(operation),
                 entry.index,
-                describe::call(call)
+                words::call(call)
             );
             self.violate(Rule::AlteredWrite, &[operation], text);
         }
-        let found = match (completion(operation), result) {
-            (Completion::Unknown, _) => None,
-            (Completion::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
-            (Completion::Answered(_), Err(refusal)) => Some(Disagreement {
-                rule: Rule::WrongReply,
-                text: format!("it succeeded, but should have failed with: {}", refusal.text()),
-            }),
-            (Completion::Refused(refusal), Err(expected)) if refusal == expected => None,
-            (Completion::Refused(refusal), Err(_))
-                if self.timeline.model.refusals(call).contains(&refusal) =>
-            {
-                None
-            }
-            (Completion::Refused(refusal), Err(expected)) => Some(Disagreement {
-                rule: Rule::WrongReply,
-                text: format!("it got {:?} instead of {:?}", refusal.text(), expected.text()),
-            }),
-            (Completion::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
-            (Completion::Refused(_) | Completion::Failed, Ok(_)) => Some(Disagreement {
-                rule: Rule::FailedWriteApplied,
-                text: "the client received an error, but the write took effect".to_owned(),
-            }),
-            (Completion::Failed, Err(_)) => None,
-        };
-        if let Some(found) = found {
+        if let Some(found) = self.timeline.model.disagreement(call, &result, completion(operation))
+        {
             let text = format!(
                 "{} is log entry {}: {}",
                 describe::operation(operation),
@@ -382,9 +344,8 @@ impl<'a> Pass<'a> {
                 }
             }
             match unlogged.claim {
-                Claim::Refusal(refusal) if operation.completion() < self.earliest => {
-                    self.is_settled[operation.id.0 as usize] = true;
-                    self.refused_without_reason(operation, refusal);
+                Completion::Refused(_) if operation.completion() < self.earliest => {
+                    self.give_up(operation, needless(operation));
                 }
                 _ => self.open.push((unlogged, mismatch)),
             }
@@ -412,47 +373,38 @@ impl<'a> Pass<'a> {
     fn mismatch(&self, unlogged: UnloggedOp<'_>) -> Option<Disagreement> {
         let model = &self.timeline.model;
         let call = &unlogged.operation.call;
-        let refusals = model.refusals(call);
-        let text = match (unlogged.claim, refusals.first()) {
-            (Claim::Reply(reply), None) => {
-                return disagreement(call, &model.read_at(call, model.revision()), reply);
-            }
-            (Claim::Reply(_), Some(refusal)) => {
-                format!("it succeeded, but should have failed with: {}", refusal.text())
-            }
-            (Claim::Refusal(refusal), _) if refusals.contains(&refusal) => return None,
-            (Claim::Refusal(refusal), _) => {
-                format!("it failed with an error that does not apply: {}", refusal.text())
-            }
+        let result = match model.refusals(call).first() {
+            Some(refusal) => Err(*refusal),
+            None if call.is_mutation() => return Some(needless(unlogged.operation)),
+            None => Ok(model.read_at(call, model.revision())),
         };
-        Some(Disagreement { rule: Rule::WrongReply, text })
+        model.disagreement(call, &result, unlogged.claim)
     }
 
     /// The entry at `position` has advanced the revision. Unplaced reads of the old revision go
     /// into its last gap if their content is right, so that `real_time` reports them.
     fn close_revision(&mut self, position: usize) {
         for (unlogged, mismatch) in std::mem::take(&mut self.open) {
-            let Claim::Reply(reply) = unlogged.claim else {
+            let Completion::Answered(reply) = unlogged.claim else {
                 self.open.push((unlogged, mismatch));
                 continue;
             };
             let call = &unlogged.operation.call;
             let mismatch = mismatch.or_else(|| {
                 let expected = self.timeline.model.read_at(call, reply.header.revision);
-                disagreement(call, &expected, reply)
+                expected.disagreement(call, reply)
             });
             match mismatch {
                 None => self.place_in_gap(unlogged.operation, position),
-                Some(mismatch) => self.give_up(unlogged.operation, &mismatch),
+                Some(mismatch) => self.give_up(unlogged.operation, mismatch),
             }
         }
     }
 
     /// Reports an unlogged operation that fits no gap.
-    fn give_up(&mut self, operation: &Operation, found: &Disagreement) {
+    fn give_up(&mut self, operation: &Operation, found: Disagreement) {
         self.is_settled[operation.id.0 as usize] = true;
-        let text = format!("{}: {}", describe::operation(operation), found.text);
-        self.violate(found.rule, &[operation], text);
+        self.violations.push(Violation::of(operation, found));
     }
 
     /// Reports the unlogged operations still unplaced at the end of the log.
@@ -464,7 +416,7 @@ impl<'a> Pass<'a> {
                 break;
             }
             for (unlogged, mismatch) in wrong {
-                self.give_up(unlogged.operation, &mismatch.expect("it was chosen for that"));
+                self.give_up(unlogged.operation, mismatch.expect("it was chosen for that"));
             }
             self.settle(self.entries.len());
         }
@@ -473,7 +425,7 @@ impl<'a> Pass<'a> {
                 rule: Rule::RealTimeOrder,
                 text: "it must follow another operation that could not be linearized".to_owned(),
             };
-            self.give_up(unlogged.operation, &found);
+            self.give_up(unlogged.operation, found);
         }
         let newest = self.timeline.model.revision();
         for unlogged in std::mem::take(&mut self.reads) {
@@ -543,13 +495,13 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Whether a write's reply shows that it changed nothing.
-fn is_without_effect(body: &Body) -> bool {
-    match body {
-        Body::DeleteRange { deleted, .. } => *deleted == 0,
-        Body::Txn(reply) => !has_changes(reply),
-        _ => false,
-    }
+/// What is wrong with a refusal that no state explains.
+fn needless(refused: &Operation) -> Disagreement {
+    let text = format!(
+        "it failed with an error that does not apply: {}",
+        error_of(refused).unwrap_or_default()
+    );
+    Disagreement { rule: Rule::WrongReply, text }
 }
 
 /// The time by which an operation must have taken effect. A failed operation has no effect, so its

@@ -17,10 +17,10 @@ use detsim_record::{
 
 use self::tallies::Tallies;
 use crate::check::Checker;
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
 use crate::check::support::probes::Probe;
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";

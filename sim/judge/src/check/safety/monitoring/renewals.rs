@@ -4,10 +4,10 @@
 use detsim_record::{Call, History, Operation, Rule, Time};
 
 use super::Scrape;
-use crate::check::bounds::REQUEST_TIMEOUT_MIN;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::is_client_timeout;
-use crate::check::support::describe;
+use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
+use detsim_spec::describe;
+use detsim_spec::outcomes::is_client_timeout;
 
 pub(crate) const UNAVAILABLE: &str =
     "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";

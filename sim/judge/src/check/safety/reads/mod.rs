@@ -6,17 +6,17 @@
 #[cfg(test)]
 mod tests;
 
-use detsim_record::{
-    Body, Call, CheckReport, History, Operation, Outcome, Reply, Rule, Txn, TxnOp,
-};
+use detsim_record::{Call, CheckReport, History, Operation, Range, Reply, Rule};
+use detsim_spec::answers::Disagreement;
+use detsim_spec::errors::error_of;
+use detsim_spec::model::Refusal;
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::{Step, ranges, taken};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
-use crate::check::support::agreement::disagreement;
-use crate::check::support::describe;
+use crate::check::report::{Report, Violation};
 use crate::check::support::floors::{Floor, Floors};
-use crate::model::Refusal;
 
 /// Checks local reads against the timeline.
 pub(in crate::check) fn check(
@@ -49,63 +49,43 @@ pub(in crate::check) fn check(
 
 /// The reply is the state at its revision, and that revision was committed.
 fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Report) {
-    let mismatch = match &operation.outcome {
-        Some(Outcome::Ok(reply)) => answered(operation, reply, known),
-        Some(Outcome::Fail(text)) => Refusal::from_text(text)
-            .and_then(|refusal| refused(operation, refusal, known))
-            .map(|text| (Rule::WrongLocalRead, text)),
-        _ => None,
+    let wrong = match completion(operation) {
+        Completion::Answered(reply) => answered(operation, reply, known),
+        _ => error_of(operation)
+            .and_then(Refusal::from_text)
+            .and_then(|it| refused(operation, it, known)),
     };
-    if let Some((rule, text)) = mismatch {
-        let text = format!("{}: {text}", describe::operation(operation));
-        report.find(rule, Evidence::of(&[operation]), text);
+    if let Some(text) = wrong {
+        report
+            .violation(Violation::of(operation, Disagreement { rule: Rule::WrongLocalRead, text }));
     }
 }
 
+/// What is wrong with a reply, if anything.
 fn answered(
     operation: &Operation,
     reply: &Reply,
     (timeline, floor): (&Timeline, Floor),
-) -> Option<(Rule, String)> {
+) -> Option<String> {
+    let call = &operation.call;
     let revision = reply.header.revision;
-    match timeline.earliest_time(revision) {
-        None => return Some((Rule::WrongLocalRead, format!("revision {revision} never existed"))),
-        Some(earliest_time) if earliest_time > operation.completed => {
-            let text = format!(
-                "it returned revision {revision} at least {} before that revision existed",
-                detsim_record::words::duration(earliest_time.0 - operation.completed.0)
-            );
-            return Some((Rule::WrongLocalRead, text));
+    if timeline.earliest_time(revision).is_none_or(|since| operation.completed < since) {
+        return Some(format!("it returned revision {revision}, which did not exist then"));
+    }
+    for step in taken(call, reply).steps {
+        if let Step::Range { range: &Range { revision: requested @ 1.., .. }, .. } = step
+            && !(floor.compact_revision..=revision).contains(&requested)
+        {
+            return Some(format!(
+                "it read revision {requested} at revision {revision}, on a member that had compacted up to {}",
+                floor.compact_revision
+            ));
         }
-        Some(_) => {}
     }
-    let taken = match &reply.body {
-        Body::Txn(txn) => Some(txn.succeeded),
-        _ => None,
-    };
-    let requested = requested_revisions(&operation.call, taken);
-    if let Some(requested) = requested.iter().find(|at| (1..floor.compact_revision).contains(at)) {
-        return Some((
-            Rule::WrongLocalRead,
-            format!("it was answered, although the member had compacted revision {requested}"),
-        ));
-    }
-    if let Some(refusal) = timeline.model.refusals(&operation.call).iter().find(|it| it.is_static())
-    {
-        return Some((
-            Rule::WrongLocalRead,
-            format!("it succeeded, but should have failed with: {}", refusal.text()),
-        ));
-    }
-    if let Some(requested) = requested.into_iter().find(|&at| at > revision) {
-        let text = format!(
-            "it was answered from revision {revision}, below the requested revision {requested}"
-        );
-        return Some((Rule::WrongLocalRead, text));
-    }
-    let expected = timeline.model.read_at(&operation.call, revision);
-    let found = disagreement(&operation.call, &expected, reply)?;
-    Some((Rule::WrongLocalRead, found.text))
+    let model = &timeline.model;
+    let refusal = model.refusals(call).into_iter().find(|refusal| refusal.is_static());
+    let result = refusal.map_or_else(|| Ok(model.read_at(call, revision)), Err);
+    Some(model.disagreement(call, &result, Completion::Answered(reply))?.text)
 }
 
 /// Why a refusal is unjustified, if it is. The member's state lies between its floor and
@@ -115,12 +95,13 @@ fn refused(
     refusal: Refusal,
     (timeline, floor): (&Timeline, Floor),
 ) -> Option<String> {
-    let requested = requested_revisions(&operation.call, None);
+    let requested = Vec::from_iter(ranges(&operation.call).map(|range| range.revision));
     let newest = floor.revision.max(1);
     match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
-            let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0));
+            let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0))
+                && !matches!(&operation.call, Call::Range(range) if range.revision < 0);
             (!fits).then(|| format!("it failed as compacted; the compact revision is {compacted}"))
         }
         Refusal::FutureRevision => {
@@ -133,30 +114,4 @@ fn refused(
                 .then(|| format!("it failed with an error that does not apply: {}", refusal.text()))
         }
     }
-}
-
-/// The revisions that a read names: in the branch that was taken, or in any if that is not known.
-fn requested_revisions(call: &Call, taken: Option<bool>) -> Vec<i64> {
-    fn branch(ops: &[TxnOp], requested: &mut Vec<i64>) {
-        for op in ops {
-            if let TxnOp::Range(range) = op {
-                requested.push(range.revision);
-            }
-        }
-    }
-    let mut requested = Vec::new();
-    match call {
-        Call::Range(range) => requested.push(range.revision.max(0)),
-        Call::Txn(txn) => {
-            let Txn { success, failure, .. } = txn.as_ref();
-            if taken != Some(false) {
-                branch(success, &mut requested);
-            }
-            if taken != Some(true) {
-                branch(failure, &mut requested);
-            }
-        }
-        _ => {}
-    }
-    requested
 }

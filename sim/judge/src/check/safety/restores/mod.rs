@@ -18,14 +18,14 @@ use detsim_record::{
 };
 
 use crate::check::Checker;
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::support::describe;
 use crate::check::support::generations::{Generation, Owners, origin};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas::hashed_at;
-use crate::model::{Change, Model};
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::model::{Change, Model};
 
 /// Checks snapshots, and what clients carry from one cluster to the next.
 pub(in crate::check) fn check(

@@ -9,9 +9,9 @@ use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Rule, Watch,
 use crate::check::report::{Evidence, Report};
 use crate::check::restores::Timeline;
 use crate::check::safety::watch::delivered_up_to;
-use crate::check::support::describe;
 use crate::check::support::generations::{Owners, begun_at};
-use crate::model::Span;
+use detsim_spec::describe;
+use detsim_spec::model::Span;
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Blob, History, KeyValue, MemberIndex, RunRecord, Sample, Time};
-
-use crate::check::support::completion::{Completion, completion};
-use crate::check::support::steps::{Attempt, deletions, each_attempt};
-use crate::model::{Model, Span};
+use detsim_spec::model::{Model, Span};
+use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::requests::{deletions, puts};
 
 /// Keys that may have changed after a revision: those written by any request not known to have
 /// taken effect by then.
@@ -27,17 +26,16 @@ impl<'a> Touched<'a> {
                 Completion::Refused(_) | Completion::Failed => false,
                 Completion::Unknown => true,
             };
-            each_attempt(&operation.call, &mut |Attempt { put, .. }| {
+            for put in puts(&operation.call) {
                 if is_later {
                     touched.spans.push(Span::One(&put.key));
                 }
                 if put.lease != 0 {
                     touched.leased.insert(&put.key);
                 }
-            });
+            }
             if is_later {
-                let deleted = deletions(&operation.call).into_iter();
-                touched.spans.extend(deleted.map(|it| Span::new(&it.key, &it.range_end)));
+                touched.spans.extend(deletions(&operation.call));
             }
         }
         touched

@@ -20,11 +20,11 @@ use detsim_record::{
 use detsim_record::{Rule, words};
 
 use self::keys::Touched;
-use crate::check::support::describe;
 use crate::check::support::generations::{self, Owners};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas;
-use crate::model::Model;
+use detsim_spec::describe;
+use detsim_spec::model::Model;
 
 /// The checker name in findings.
 pub const NAME: &str = "uninterrupted";

@@ -4,10 +4,10 @@ use detsim_record::{Blob, KeyValue, OpId, Outcome, WatchMessage, Watched};
 use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
 
 use super::*;
-use crate::check::support::completion::NO_SPACE;
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{self, Setup, VOCABULARY};
+use detsim_spec::outcomes::NO_SPACE;
 
 /// The scenario itself checks little: only replies, and it does no final read.
 const SCRIPT: &str = "cluster n1 n2 n3\nstart all\n\

@@ -27,12 +27,12 @@ use self::silence::Silences;
 use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Health;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-use crate::model::Change;
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::model::Change;
 
 /// Checks every watch.
 pub(in crate::check) fn check(

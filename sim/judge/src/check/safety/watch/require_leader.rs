@@ -12,7 +12,7 @@ use detsim_record::{
 
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// The error that ends a require-leader watch.
 const NO_LEADER: &str = "etcdserver: no leader";

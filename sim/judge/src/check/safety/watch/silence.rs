@@ -10,7 +10,7 @@ use super::Deliveries;
 use super::state::WatchState;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// A time in which a watch did not get a response that it was owed.
 struct Gap {

@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, WatchMessage, Watched,
+    Blob, Event, History, KeyValue, Operation, Outcome, Rule, Time, UNRECORDED, Watch,
+    WatchMessage, Watched,
 };
+use detsim_spec::answers::{has_gaps, is_consistent_with};
+use detsim_spec::describe;
+use detsim_spec::errors::is_auth_error;
+use detsim_spec::model::{Change, Span};
 
 use super::words::{describe_change, describe_event, show};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::attribution::uses_authentication;
-use crate::check::support::describe;
-use crate::check::support::errors::is_auth_error;
-use crate::check::support::unrecorded::{has_gaps, has_imported_watches, is_consistent_with};
-use crate::model::{Change, Span};
 
 /// `cancel_reason` of a watch on an empty range.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -86,6 +87,11 @@ fn earlier<'t>(
             timeline.get_at(key, revision)
         })
     })
+}
+
+/// Whether the watches were imported, which shows in their first message.
+fn has_imported_watches(history: &History) -> bool {
+    history.watched.first().is_some_and(|it| it.message.compact_revision == UNRECORDED)
 }
 
 /// Which fields of a response contradict each other, if any.

@@ -2,8 +2,8 @@
 
 use detsim_record::{Event, KeyValue, WatchMessage};
 
-use crate::check::support::describe;
-use crate::model::Change;
+use detsim_spec::describe;
+use detsim_spec::model::Change;
 
 pub(super) fn show(message: &WatchMessage) -> String {
     let mut parts = vec![format!("revision {}", message.revision)];

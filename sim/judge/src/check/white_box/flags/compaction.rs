@@ -6,9 +6,9 @@ use std::time::Duration;
 use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
 
 use super::Promises;
-use crate::check::bounds::CLOCK_RESOLUTION;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 /// The revision after an index, and at least the one that the cluster began with.
 fn revision_at(log: &Progress<'_>, index: u64) -> i64 {

@@ -15,15 +15,16 @@ use detsim_record::{
     Body, Call, CheckReport, History, Internals, MemberIndex, OpId, Operation, Outcome,
     ProcessFlags, RaftRole, Reply, ResourceSample, Rule, Time, Watched,
 };
+use detsim_spec::deadlines::REDIAL;
+use detsim_spec::describe;
+use detsim_spec::requests::payloads;
 
 use super::resources::by_process;
 use crate::check::Checker;
-use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::Deliveries;
 use crate::check::support::progress::Progress;
-use crate::check::support::{describe, steps};
 
 /// Checks the promises of all processes.
 pub(in crate::check) fn check(
@@ -172,7 +173,7 @@ impl Promises<'_> {
             return;
         };
         report.count(&[Rule::TooLarge], 1);
-        let bytes = steps::payloads(&operation.call).into_iter().sum::<usize>() as u64;
+        let bytes = payloads(&operation.call).into_iter().sum::<usize>() as u64;
         if bytes > flags.max_request_bytes {
             let (what, limit) = (describe::operation(operation), flags.max_request_bytes);
             let text = format!(

@@ -8,10 +8,10 @@ use std::time::Duration;
 use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
 
 use super::Promises;
-use crate::check::bounds::{CLOCK_RESOLUTION, TIMER_DELAY};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{DENIED, INVALID_TOKEN, revokes_token};
-use crate::check::support::describe;
+use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
+use detsim_spec::describe;
+use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
 /// Whether the operation's member has accepted its token, as of its response.
 fn is_served(operation: &Operation) -> bool {

@@ -10,8 +10,8 @@ use detsim_record::{
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_same_request;
-use crate::check::support::describe;
 use crate::check::support::progress::Progress;
+use detsim_spec::describe;
 
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let history = log.history;

@@ -13,12 +13,12 @@ use detsim_record::{
 use crate::check::report::{Evidence, Report};
 use crate::check::support::ascending::sorted;
 use crate::check::support::concurrency::oldest;
-use crate::check::support::describe;
-use crate::check::support::errors::{CORRUPT, bare};
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
-use crate::model::{Model, Refusal};
+use detsim_spec::describe;
+use detsim_spec::errors::{CORRUPT, bare};
+use detsim_spec::model::{Model, Refusal};
 
 const NOT_DOWNGRADING: &str = "etcdserver: no inflight downgrade job";
 const DOWNGRADING: &str = "etcdserver: cluster has a downgrade job in progress";

@@ -4,7 +4,7 @@
 use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {

@@ -27,8 +27,8 @@ use crate::check::Checker;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
-use crate::check::support::describe::{self, identities};
-use crate::check::support::errors::error_of;
+use detsim_spec::describe::{self, identities};
+use detsim_spec::errors::error_of;
 
 /// Replayed logs by cluster id.
 type Logs = BTreeMap<u64, Log>;

@@ -5,8 +5,8 @@ use detsim_record::{Call, History, Internals, Operation, Rule};
 
 use super::log::{Change, Configuration, Members};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-use crate::check::support::errors::LEARNER;
+use detsim_spec::describe;
+use detsim_spec::errors::LEARNER;
 
 pub(super) fn check<'a>(
     seen: (&History, &Internals),

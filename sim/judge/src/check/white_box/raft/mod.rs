@@ -25,7 +25,7 @@ use crate::check::Checker;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::ascending::Ascending;
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// Checks the internals.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {

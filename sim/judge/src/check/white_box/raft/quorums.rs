@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Rule, Time};
 
 use super::Raft;
-use crate::check::support::describe::identities;
+use detsim_spec::describe::identities;
 
 /// The configuration in force in a process.
 #[derive(Clone, Copy, Default)]

@@ -12,7 +12,7 @@ use detsim_record::{
 
 use super::Raft;
 use crate::check::report::Evidence;
-use crate::check::support::describe;
+use detsim_spec::describe;
 
 /// By member: ascending values, each with the time at which it first had one as high on disk.
 type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;

@@ -9,9 +9,9 @@ use detsim_record::{
     MemberEntry, MemberIndex, Sample, Time,
 };
 
-use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
-use crate::model::Model;
+use detsim_spec::describe;
+use detsim_spec::model::Model;
 
 /// A difference between a member's sampled state and the model.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::uses_authentication;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::{Replay, enables_auth};
-use crate::model::Model;
+use detsim_spec::model::Model;
 
 /// Checks the expiries in an inferred log, where the model tells which ones are refused.
 pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &mut Report) {

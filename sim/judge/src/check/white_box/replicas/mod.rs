@@ -23,10 +23,10 @@ use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::support::ascending::Ascending;
-use crate::check::support::describe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
-use crate::model::Model;
+use detsim_spec::describe;
+use detsim_spec::model::Model;
 
 use differences::Difference;
 

@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use detsim_record::{Alarm, Blob, Call, Command, Committed, History, Rule, ServerProcess, Time};
+use detsim_spec::deadlines::{COPIED_BYTES, row_bytes};
+use detsim_spec::model::Change;
+use detsim_spec::requests::puts;
 
 use super::alarms::raised;
-use crate::check::bounds::{COPIED_BYTES, row_bytes};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
-use crate::check::support::steps::attempts;
-use crate::model::Change;
 
 /// bbolt does not split a leaf with this many rows, however large. A commit copies them all.
 const LEAF_ROWS: u64 = 4;
@@ -125,7 +125,7 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
 /// The size of each request so far. One that would not fit raises the alarm, but takes no space.
 fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
     let bytes = |call: &Call| -> u64 {
-        attempts(call).iter().map(|it| row_bytes(it.put.key.0.len() + it.put.value.0.len())).sum()
+        puts(call).map(|put| row_bytes(put.key.0.len() + put.value.0.len())).sum()
     };
     let sent = history.operations.iter().filter(move |operation| operation.invoked <= by);
     sent.map(move |operation| bytes(&operation.call))

@@ -4,9 +4,9 @@
 use detsim_record::{FileStats, ResourceSample, Rule};
 
 use super::Process;
-use crate::check::bounds::{PURGE_INTERVAL, TIMER_DELAY};
 use crate::check::obligations;
 use crate::check::report::Report;
+use detsim_spec::deadlines::{PURGE_INTERVAL, TIMER_DELAY};
 
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.

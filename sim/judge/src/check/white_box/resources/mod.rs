@@ -21,12 +21,12 @@ use detsim_record::{
 };
 
 use crate::check::Checker;
-use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Health;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-use crate::check::support::steps::{Step, taken};
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::requests::{Step, taken};
 
 /// A member refuses writes when it has more committed entries than this left to apply.
 const BEHIND_MAX: u64 = 5_000;

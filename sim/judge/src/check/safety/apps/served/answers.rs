@@ -6,8 +6,8 @@ use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply, Rule,
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
-use crate::check::support::steps::{Step, compared_version, is_whole, taken};
-use crate::model::Span;
+use detsim_spec::model::Span;
+use detsim_spec::requests::{Step, compared_version, is_whole, taken};
 
 /// Adds the changes that an answer shows.
 pub(super) fn learn<'a>(

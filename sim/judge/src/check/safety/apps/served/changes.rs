@@ -6,7 +6,7 @@ use std::fmt;
 use detsim_record::{Blob, words};
 
 use super::proxy::Upstream;
-use crate::model::Span;
+use detsim_spec::model::Span;
 
 /// What a revision did to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

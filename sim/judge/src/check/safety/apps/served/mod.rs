@@ -19,15 +19,14 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown, words,
 };
+use detsim_spec::requests::DeletableKeys;
 
 use self::changes::Changes;
 use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::support::describe;
 use crate::check::support::parts::end_calls;
 use crate::check::support::real_time::HighestRevisions;
-use crate::check::support::steps::DeletableKeys;
 
 /// A violated rule, and what is wrong with the call.
 type Wrong = (Rule, String);
@@ -167,7 +166,7 @@ impl<'a> Server<'a> {
     fn report(&self, call: &Operation, at: Time, (rule, fact): Wrong, report: &mut Report) {
         let caller = &self.history.apps[call.client.0 as usize];
         let (from, to) = (self.history.app_name(caller), &self.history.members[call.member.0].0);
-        let request = describe::call(&call.call);
+        let request = words::call(&call.call);
         let text = format!("the call of {from} to {to} ({}) {fact}", words::cut(&request, 70));
         let hosts = std::iter::once(call.member).chain(caller.host).collect();
         report.find(rule, Evidence::internal(hosts, at), text);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use detsim_record::{App, Blob, Body, Call, Compare, History, Operation, Txn};
+use detsim_spec::requests::puts;
 
 use crate::check::safety::linearizability::Timeline;
-use crate::check::support::steps::attempts;
 
 /// Whether a server answers for the cluster: it gives the cluster's ID, or else it gives none
 /// and calls the members.
@@ -76,7 +76,7 @@ fn key(operation: &Operation) -> Option<&[u8]> {
         Call::DeleteRange(it) => &it.key,
         Call::Watch(it) => &it.key,
         Call::Txn(txn) if let Some(it) = txn.compare.first() => &it.key,
-        call => &attempts(call).first()?.put.key,
+        call => &puts(call).next()?.key,
     };
     Some(&key.0)
 }

@@ -10,7 +10,7 @@ use super::changes::{Change, Changes};
 use super::{Server, Wrong};
 use crate::check::report::Report;
 use crate::check::safety::watch::delivered_up_to;
-use crate::model::Span;
+use detsim_spec::model::Span;
 
 /// A watch with its messages.
 pub(super) struct Received<'a> {

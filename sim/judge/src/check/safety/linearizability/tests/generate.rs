@@ -8,8 +8,8 @@ use detsim_record::{
 };
 
 use crate::check::script::Script;
-use crate::model::{Answer, Model, Refusal};
 use detsim::seed::{Draw, Stream, Streams};
+use detsim_spec::model::{Answer, Model, Refusal};
 
 /// A defect to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -58,10 +58,15 @@ impl Queues {
             last => last.saturating_add(1),
         };
         let all = queue.order.range(..(end, Blob::default()));
-        // The second key decides `more`.
-        let ends: BTreeSet<&Blob> =
-            all.clone().take(2).chain(all.rev().take(2)).map(|it| &it.1).collect();
-        let kvs = ends.into_iter().filter_map(|key| Some(store.last(store.find(key)?)));
+        // The second key decides `more`, unless it is a tie.
+        let ends: Vec<_> = match range.sort_order {
+            SortOrder::Descend => all.rev().take(2).collect(),
+            _ => all.take(2).collect(),
+        };
+        if matches!(ends[..], [first, second] if first.0 == second.0) {
+            return None;
+        }
+        let kvs = ends.into_iter().filter_map(|(_, key)| Some(store.last(store.find(key)?)));
         Some(RangeReply { count: queue.order.len() as i64, ..range::reply(range, kvs) })
     }
 

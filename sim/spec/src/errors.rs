@@ -2,24 +2,41 @@
 
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
-use super::completion::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, revokes_token};
-use super::generations::ELSEWHERE;
 use crate::model::{NOT_PRIMARY, Refusal, users};
+use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, revokes_token};
 
 /// The client's error if nothing listens at a member's address.
-pub(crate) const REFUSED: &str = "connection refused";
-pub(crate) const CORRUPT: &str = "etcdserver: corrupt cluster";
-pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
-pub(crate) const NOT_LEADER: &str = "etcdserver: not leader";
-pub(crate) const NO_USER: &str = "etcdserver: user name is empty";
-pub(crate) const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+pub const REFUSED: &str = "connection refused";
+/// The client's error if its connection breaks before the answer.
+pub const CONNECTION_LOST: &str = "connection lost";
+/// The client's error if it gives up.
+pub const TIMED_OUT: &str = "context deadline exceeded";
+/// The same, if it has not been able to connect by then.
+pub const UNCONNECTED: &str =
+    "context deadline exceeded while waiting for connections to become ready";
+/// The client's error if a member ends a stream in order, but without a response.
+pub const STREAM_ENDED: &str = "the stream ended without an answer";
+/// What the client puts before an error that ends a stream after its first response.
+pub const STREAM_BROKE: &str = "the stream broke off: ";
+/// The error of the placeholder that stands for an operation of another store.
+pub const ELSEWHERE: &str = "an operation of another cluster";
 
+/// The error while the alarm CORRUPT is active.
+pub const CORRUPT: &str = "etcdserver: corrupt cluster";
+/// The error of a learner for anything but a status or a serializable read.
+pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
+/// The error of a follower that is asked to transfer the leadership.
+pub const NOT_LEADER: &str = "etcdserver: not leader";
+/// The error for a request without a token while authentication is enabled.
+pub const NO_USER: &str = "etcdserver: user name is empty";
+/// The error for a login while authentication is not enabled.
+pub const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 /// How `/health` fails in etcd 3.4.
-pub(crate) const UNHEALTHY_FOR_NO_REASON: &str = r#"HTTP 503: {"health":"false"}"#;
+pub const UNHEALTHY_FOR_NO_REASON: &str = r#"HTTP 503: {"health":"false"}"#;
 
 /// What an error says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub enum Meaning {
     /// Something about the request or the cluster's state.
     Assertion,
     /// The client gave up.
@@ -33,8 +50,7 @@ pub(crate) enum Meaning {
 }
 
 /// Parts of the errors that mean `Connection`.
-const OF_CONNECTIONS: [&str; 4] =
-    [REFUSED, "connection lost", "waiting for connections", "not capable"];
+const OF_CONNECTIONS: [&str; 4] = [REFUSED, CONNECTION_LOST, UNCONNECTED, "not capable"];
 /// Parts of the failed health checks that assert an alarm or a role.
 const OF_STATE: [&str; 3] = ["ALARM ", "[-]data_corruption", "[-]non_learner"];
 /// Parts of the errors that mean `Unavailable`.
@@ -49,7 +65,7 @@ const OF_QUORUMS: [&str; 7] = [
 ];
 
 /// An operation's error, if it has one and is of this history's cluster.
-pub(crate) fn error_of(operation: &Operation) -> Option<&str> {
+pub fn error_of(operation: &Operation) -> Option<&str> {
     match &operation.outcome {
         Some(Outcome::Fail(text) | Outcome::Unknown(text)) if text != ELSEWHERE => Some(text),
         _ => None,
@@ -57,14 +73,15 @@ pub(crate) fn error_of(operation: &Operation) -> Option<&str> {
 }
 
 /// An error's text without the status code, and without what the client has added.
-pub(crate) fn bare(text: &str) -> &str {
-    let text = text.strip_prefix("the stream broke off: ").unwrap_or(text);
+pub fn bare(text: &str) -> &str {
+    let text = text.strip_prefix(STREAM_BROKE).unwrap_or(text);
     text.strip_prefix("rpc error: ")
         .and_then(|it| it.split_once(" desc = "))
         .map_or(text, |it| it.1)
 }
 
-pub(crate) fn meaning(call: &Call, text: &str) -> Meaning {
+/// What the error of a call says.
+pub fn meaning(call: &Call, text: &str) -> Meaning {
     let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     match call {
         _ if text == REFUSED => Meaning::Connection,
@@ -83,12 +100,12 @@ pub(crate) fn meaning(call: &Call, text: &str) -> Meaning {
 }
 
 /// Whether an error is one of those that any call can get while authentication is enabled.
-pub(crate) fn is_auth_error(text: &str) -> bool {
+pub fn is_auth_error(text: &str) -> bool {
     [DENIED, INVALID_TOKEN, OLD, NO_USER].contains(&bare(text))
 }
 
 /// If an error asserts something: whether etcd gives it to such a call in any state.
-pub(crate) fn applies(call: &Call, text: &str) -> Option<bool> {
+pub fn applies(call: &Call, text: &str) -> Option<bool> {
     use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
     let is_http = matches!(call, Call::Http { .. });
     if let Some(refusal) = Refusal::from_text(text) {
@@ -190,7 +207,7 @@ fn service_error_applies(call: &Call, text: &str) -> bool {
 }
 
 /// The login whose token an operation presents.
-pub(crate) fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a Operation> {
+pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a Operation> {
     let is_shared = |it: &&Operation| {
         matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
     };
@@ -200,7 +217,7 @@ pub(crate) fn login_of<'a>(history: &'a History, operation: &Operation) -> Optio
 
 /// Whether a member need not know an operation's token. Tokens are kept in memory alone, and a
 /// change of their user revokes them.
-pub(crate) fn may_lack_token(history: &History, operation: &Operation) -> bool {
+pub fn may_lack_token(history: &History, operation: &Operation) -> bool {
     let Some(login) = login_of(history, operation) else { return false };
     let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
     history.process_of(operation).is_some_and(|it| it.started >= login.invoked)

@@ -1,4 +1,4 @@
-//! The time limits of all checkers: how long a correct member may take. Each is derived from etcd's
+//! How long a correct member may take. Each is derived from etcd's
 //! own timers, the run's settings and the size of its data. To fix a false alarm, correct the
 //! derivation or add an exemption for its cause. Never add a safety margin.
 
@@ -10,7 +10,7 @@ use detsim_record::{
     Settings, Time,
 };
 
-use super::support::steps::each_attempt;
+use crate::requests::{payloads, puts};
 
 /// The interval of etcd's TCP keepalive probes on connections to its peers.
 pub const PEER_KEEPALIVE: Duration = Duration::from_secs(30);
@@ -20,33 +20,33 @@ pub const PEER_KEEPALIVE: Duration = Duration::from_secs(30);
 pub const JOIN_PER_PEER: Duration = Duration::from_secs(16);
 
 /// How long a message sent over a degraded link can delay those behind it.
-pub(super) const IN_FLIGHT: Duration = Duration::from_secs(10);
+pub const IN_FLIGHT: Duration = Duration::from_secs(10);
 /// TCP's initial retransmission timeout, plus the same again for transit.
-pub(super) const RETRANSMISSION: Duration = Duration::from_millis(400);
+pub const RETRANSMISSION: Duration = Duration::from_millis(400);
 /// How long peers take to replace a dead stream: etcd's read timeout, and a second to dial.
-pub(super) const REDIAL: Duration = Duration::from_secs(6);
+pub const REDIAL: Duration = Duration::from_secs(6);
 /// The resolution of a member's clock readings.
-pub(super) const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
+pub const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 /// How late a timer may fire: at the member's first step after its deadline.
-pub(super) const TIMER_DELAY: Duration = Duration::from_secs(1);
+pub const TIMER_DELAY: Duration = Duration::from_secs(1);
 /// The part of etcd's request timeout that does not depend on the election timeout.
-pub(super) const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often a member purges old files (`purgeFileInterval` of etcd's server).
-pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+pub const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// A healthy member's clock may drift by this much. NTP slews by half of it.
-pub(super) const DRIFT_PPM_MAX: i32 = 1_000;
+pub const DRIFT_PPM_MAX: i32 = 1_000;
 /// So many requests in flight count as overload.
-pub(super) const OVERLOAD_REQUESTS: usize = 100;
+pub const OVERLOAD_REQUESTS: usize = 100;
 /// So do requests of so many bytes, which fill a raft message (`maxSizePerMsg` of etcd's server).
-pub(super) const OVERLOAD_BYTES: usize = 1 << 20;
+pub const OVERLOAD_BYTES: usize = 1 << 20;
 /// How long a watcher that is behind may wait for each batch of its like: 14 rounds of etcd's
 /// `syncWatchersLoop`. It is passed over for longer once in e^14, or a million, times.
-pub(super) const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
+pub const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
 /// More terms than this after the recovery deadline are an election storm.
-pub(super) const TERMS_MAX: usize = 3;
+pub const TERMS_MAX: usize = 3;
 
 /// The pages that bbolt copies to commit one small entry, in bytes. A reader may pin the old ones.
-pub(super) const COPIED_BYTES: u64 = 8 * 4096;
+pub const COPIED_BYTES: u64 = 8 * 4096;
 /// The most that a row of the database takes beyond its key and value, in bytes.
 const ROW_OVERHEAD: u64 = 512;
 /// The most that encoding adds to a request, and to each of its parts, in bytes.
@@ -74,12 +74,12 @@ pub fn patient_timeout(election: Duration) -> Duration {
 }
 
 /// How long a member may take to catch up once it has a working leader.
-pub(crate) fn catch_up(settings: &Settings) -> Duration {
+pub fn catch_up(settings: &Settings) -> Duration {
     Duration::from_millis(settings.election_timeout_ms) * 10
 }
 
 /// When etcd gives up on a request (`ReqTimeout` of its configuration).
-pub(crate) fn request_timeout(settings: &Settings) -> Duration {
+pub fn request_timeout(settings: &Settings) -> Duration {
     REQUEST_TIMEOUT_MIN + Duration::from_millis(settings.election_timeout_ms) * 2
 }
 
@@ -121,13 +121,16 @@ fn time_for(bytes: u64, bytes_per_s: u64) -> Duration {
 }
 
 /// The most database space that a key and a value of `bytes` take. Pages are at least half full.
-pub(super) const fn row_bytes(bytes: usize) -> u64 {
+pub const fn row_bytes(bytes: usize) -> u64 {
     2 * (bytes as u64 + ROW_OVERHEAD)
 }
 
+/// The TTL of an imported lease that is known to outlast its history: a hundred years.
+pub const ENDLESS_TTL_S: i64 = 3_155_760_000;
+
 /// The bounds of one run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Bounds {
+pub struct Bounds {
     settings: Settings,
     /// The largest size of a member's database, in bytes.
     database_bytes: u64,
@@ -148,8 +151,12 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
+    /// The bounds for the settings and the data of a run.
     pub fn of(history: &History, internals: Option<&Internals>) -> Bounds {
-        let (mut rows, mut bytes, mut leases, mut compactions) = (0, 0, 0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut leases = 0;
+        let mut compactions = 0;
         let is_physical = |call: &Call| matches!(call, Call::Compact { physical: true, .. });
         let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
         let mut keys = BTreeSet::new();
@@ -161,13 +168,13 @@ impl Bounds {
         for operation in &history.operations {
             leases += u64::from(matches!(operation.call, Call::LeaseGrant { .. }));
             compactions += u64::from(matches!(operation.call, Call::Compact { .. }));
-            each_attempt(&operation.call, &mut |attempt| {
+            for put in puts(&operation.call) {
                 // Each put may be followed by a tombstone.
                 rows += 2;
-                bulk_bytes += bulk(&attempt.put.value);
-                bytes += row_bytes(attempt.put.key.0.len() + attempt.put.value.0.len());
-                keys.extend(needs_keys.then_some(&attempt.put.key));
-            });
+                bulk_bytes += bulk(&put.value);
+                bytes += row_bytes(put.key.0.len() + put.value.0.len());
+                keys.extend(needs_keys.then_some(&put.key));
+            }
         }
         let mut keys = keys.len() as u64;
         for entry in internals.iter().flat_map(|internals| &internals.committed) {
@@ -196,14 +203,17 @@ impl Bounds {
         }
     }
 
+    /// The election timeout.
     pub fn election(&self) -> Duration {
         Duration::from_millis(self.settings.election_timeout_ms)
     }
 
+    /// As [`catch_up`].
     pub fn catch_up(&self) -> Duration {
         catch_up(&self.settings)
     }
 
+    /// As [`request_timeout`].
     pub fn request_timeout(&self) -> Duration {
         request_timeout(&self.settings)
     }
@@ -349,7 +359,7 @@ impl Bounds {
 
     /// Whether the encoded request may be larger than `--max-request-bytes`.
     pub fn may_be_too_large(&self, call: &Call) -> bool {
-        let parts = super::support::steps::payloads(call);
+        let parts = payloads(call);
         let bytes = parts.iter().map(|bytes| *bytes as u64 + ENCODING_OVERHEAD).sum::<u64>();
         bytes + ENCODING_OVERHEAD > self.settings.max_request_bytes
     }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{AuthCall, Blob, Body, Call, DeleteRange, Permission, Put, Right, Txn, TxnOp};
+use detsim_record::{AuthCall, Blob, Body, Call, Compare, DeleteRange, Permission, Range, Right};
+
+use crate::requests::{Part, parts};
 
 /// The role that may do everything.
 pub const ROOT: &str = "root";
@@ -24,6 +26,7 @@ pub const REFUSALS: [&str; 6] =
 /// All users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users {
+    /// Whether authentication is enabled.
     pub is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, BTreeSet<String>>,
@@ -205,39 +208,21 @@ fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
 /// The permissions that a request of the `KV` service needs for the keys that it names.
 pub fn key_needs(call: &Call) -> Vec<Need<'_>> {
     let mut needs = Vec::new();
-    match call {
-        Call::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
-        Call::Put(put) => of_put(put, &mut needs),
-        Call::DeleteRange(delete) => of_delete(delete, &mut needs),
-        Call::Txn(txn) => of_txn(txn, &mut needs),
-        _ => {}
-    }
-    needs
-}
-
-fn of_put<'a>(put: &'a Put, needs: &mut Vec<Need<'a>>) {
-    needs.push(Need::Write(&put.key, &NO_END));
-    if put.prev_kv {
-        needs.push(Need::Read(&put.key, &NO_END));
-    }
-}
-
-fn of_delete<'a>(delete: &'a DeleteRange, needs: &mut Vec<Need<'a>>) {
-    needs.push(Need::Write(&delete.key, &delete.range_end));
-    if delete.prev_kv {
-        needs.push(Need::Read(&delete.key, &delete.range_end));
-    }
-}
-
-/// Adds the permissions needed by a transaction's comparisons and both of its branches.
-fn of_txn<'a>(txn: &'a Txn, needs: &mut Vec<Need<'a>>) {
-    needs.extend(txn.compare.iter().map(|it| Need::Read(&it.key, &it.range_end)));
-    for op in txn.success.iter().chain(&txn.failure) {
-        match op {
-            TxnOp::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
-            TxnOp::Put(put) => of_put(put, needs),
-            TxnOp::DeleteRange(delete) => of_delete(delete, needs),
-            TxnOp::Txn(nested) => of_txn(nested, needs),
+    for part in parts(call) {
+        match part {
+            Part::Compare(Compare { key, range_end, .. })
+            | Part::Range(Range { key, range_end, .. }) => {
+                needs.push(Need::Read(key, range_end));
+            }
+            Part::Put(put) => {
+                needs.push(Need::Write(&put.key, &NO_END));
+                needs.extend(put.prev_kv.then_some(Need::Read(&put.key, &NO_END)));
+            }
+            Part::Delete(DeleteRange { key, range_end, prev_kv }) => {
+                needs.push(Need::Write(key, range_end));
+                needs.extend(prev_kv.then_some(Need::Read(key, range_end)));
+            }
         }
     }
+    needs
 }

@@ -1,10 +1,13 @@
 //! A model of the permission check that every member makes when it applies an entry. The entry's
 //! header names its user, so the log alone decides which entries are denied.
 
+use std::collections::BTreeSet;
+
 use detsim_record::{AuthCall, Call, Caller, Command, Committed};
 
+use super::Model;
 use super::users::{NO_END, Need, ROOT, Users, key_needs};
-use super::{Model, leases_of};
+use crate::requests::leases_of;
 
 /// Users and roles after some entries of a log.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +27,7 @@ impl Access {
         let (mut needs, leases) = match &entry.command {
             _ if !self.users.is_enabled => return true,
             Command::LeaseExpired { id } | Command::Client(Call::LeaseRevoke { id }) => {
-                (Vec::new(), vec![*id])
+                (Vec::new(), BTreeSet::from([*id]))
             }
             Command::Client(call) => (key_needs(call), leases_of(call)),
             _ => return true,

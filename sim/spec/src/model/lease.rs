@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, Call, Txn, TxnOp};
+use detsim_record::Blob;
 
 /// The longest TTL in seconds.
 const TTL_MAX_S: i64 = 9_000_000_000;
@@ -90,32 +90,4 @@ impl Leases {
             }
         }
     }
-}
-
-/// The leases to which a request's puts attach keys, in whichever branch.
-pub(crate) fn leases_of(call: &Call) -> Vec<i64> {
-    fn walk(ops: &[TxnOp], into: &mut Vec<i64>) {
-        for op in ops {
-            match op {
-                TxnOp::Put(put) if put.lease != 0 => into.push(put.lease),
-                TxnOp::Txn(Txn { success, failure, .. }) => {
-                    walk(success, into);
-                    walk(failure, into);
-                }
-                _ => {}
-            }
-        }
-    }
-    let mut leases = Vec::new();
-    match call {
-        Call::Put(put) if put.lease != 0 => leases.push(put.lease),
-        Call::Txn(txn) => {
-            walk(&txn.success, &mut leases);
-            walk(&txn.failure, &mut leases);
-        }
-        _ => {}
-    }
-    leases.sort_unstable();
-    leases.dedup();
-    leases
 }

@@ -1,16 +1,12 @@
-//! The catalog of known etcd defects, each with its affected releases, symptoms and evidence.
+//! The catalog of known etcd defects, each with the releases that have it.
 //!
 //! The fixed releases come from etcd's `CHANGELOG/CHANGELOG-3.*.md`, and the first affected ones
 //! from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
-use detsim_record::{ExitCause, Release, Rule};
+use detsim_record::Release;
 
-use super::Symptoms::{self, Rules};
 use super::Workaround::{Avoid, OnlyRoot, Restart, SyncRename};
-use super::evidence::SNAPSHOT_ASSERTION;
-use super::leases::Race;
 use super::{Affected, Defect};
-use crate::check::Checker;
 
 /// The newest minor version of etcd whose defects are known.
 pub const NEWEST_MINOR: u32 = 7;
@@ -23,26 +19,8 @@ const fn unfixed(minor: u32) -> Affected {
     Affected { first: Release { minor, patch: 0 }, fixed: None }
 }
 
-/// The checkers that see a member's data go wrong, each for the workloads that it reads.
-const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
-    Checker::Linearizability,
-    Checker::Log,
-    Checker::Reads,
-    Checker::Headers,
-    Checker::Answers,
-    Checker::Replicas,
-]);
-const STALE_READS: Symptoms = Rules(&[Rule::StaleRead]);
-const LOST_EVENTS: Symptoms = Rules(&[
-    Rule::Resumable,
-    Rule::Reliable,
-    // The rest of a transaction's events seem to come too early.
-    Rule::Ordered,
-    Rule::Bookmarkable,
-    Rule::Undelivered,
-]);
-const REPEATED_EVENTS: Symptoms =
-    Rules(&[Rule::Ordered, Rule::Unique, Rule::Resumable, Rule::Bookmarkable]);
+/// A part of the message of etcd's assertion about the index of a snapshot.
+pub const SNAPSHOT_ASSERTION: &str = "isn't equal to snapshot index";
 
 /// The known defects.
 pub const DEFECTS: &[Defect] = &[
@@ -53,8 +31,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::CallsMiscounted]),
-        evidence: |it| it.renewal_was_cancelled(),
     },
     Defect {
         name: "13766",
@@ -63,8 +39,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(5, 0, 3)],
         fix: "#13908",
         workaround: None,
-        symptoms: WRONG_DATA,
-        evidence: |it| it.skipped_an_entry_in_a_crash(),
     },
     Defect {
         name: "14370",
@@ -73,8 +47,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 21), fixed(5, 0, 5)],
         fix: "#14423, #14424",
         workaround: None,
-        symptoms: WRONG_DATA,
-        evidence: |it| it.lone_member_lost_unsaved_writes(),
     },
     Defect {
         name: "14685",
@@ -83,8 +55,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(5, 0, 6)],
         fix: "#14733",
         workaround: None,
-        symptoms: WRONG_DATA,
-        evidence: |it| it.repeated_entries_after_a_defragmentation(),
     },
     Defect {
         name: "15220",
@@ -92,8 +62,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 25), fixed(5, 0, 8)],
         fix: "#15697, #15695",
         workaround: Some(Avoid("progress-requests")),
-        symptoms: Rules(&[Rule::Bookmarkable, Rule::OvertakenProgress]),
-        evidence: |it| it.stream_requests_progress(),
     },
     Defect {
         name: "15247",
@@ -102,8 +70,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
         workaround: None,
-        symptoms: Rules(&[Rule::ExpiredEarly]),
-        evidence: |it| it.woken_leader_revoked_the_lease(),
     },
     Defect {
         name: "15271",
@@ -112,8 +78,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 25), fixed(5, 0, 8)],
         fix: "#15520, #15515",
         workaround: None,
-        symptoms: REPEATED_EVENTS,
-        evidence: |it| it.watch_repeats_an_event() && it.watch_saw_a_snapshot(),
     },
     Defect {
         name: "17506",
@@ -122,8 +86,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 32), fixed(5, 0, 14)],
         fix: "#17705, #17704",
         workaround: None,
-        symptoms: Rules(&[Rule::TtlTooLong]),
-        evidence: |it| it.ttl_is_endless(),
     },
     Defect {
         name: "17529",
@@ -131,8 +93,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 31), fixed(5, 0, 13)],
         fix: "#17610, #17612",
         workaround: None,
-        symptoms: LOST_EVENTS,
-        evidence: |it| it.starved_watch_was_compacted(),
     },
     Defect {
         name: "17780",
@@ -140,8 +100,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 32), fixed(5, 0, 14)],
         fix: "#17864, #17865",
         workaround: None,
-        symptoms: WRONG_DATA,
-        evidence: |it| it.forgot_the_revision_of_a_compacted_deletion(),
     },
     Defect {
         name: "18089",
@@ -149,8 +107,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 36), fixed(5, 0, 16)],
         fix: "#18474; for 3.4 unconfirmed, and assumed to be no later than that of 19179",
         workaround: None,
-        symptoms: LOST_EVENTS,
-        evidence: |it| it.watch_missed_a_compacted_deletion(),
     },
     Defect {
         name: "18667",
@@ -159,8 +115,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "#21432",
         workaround: Some(Avoid("past-in-txn")),
-        symptoms: WRONG_DATA,
-        evidence: |it| it.peers_applied_a_refused_transaction(),
     },
     Defect {
         name: "19179",
@@ -169,11 +123,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 36), fixed(5, 0, 18)],
         fix: "#19251, #19249",
         workaround: None,
-        symptoms: LOST_EVENTS,
-        evidence: |it| {
-            it.watch_missed_a_compacted_deletion()
-                && it.crashes_after_compacting_a_deletion().next().is_some()
-        },
     },
     Defect {
         name: "20221",
@@ -182,8 +131,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 38), fixed(5, 0, 22), fixed(6, 0, 2)],
         fix: "#20291, #20290, #20286",
         workaround: None,
-        symptoms: Rules(&[Rule::Bookmarkable, Rule::Resumable]),
-        evidence: |it| it.future_watch_began_early(),
     },
     Defect {
         name: "20418",
@@ -191,8 +138,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 20, 42), fixed(5, 0, 28), fixed(6, 0, 9)],
         fix: "#21423, #21421, #21417",
         workaround: None,
-        symptoms: STALE_READS,
-        evidence: |it| it.leader_was_replaced_before_the_read(),
     },
     Defect {
         name: "20707",
@@ -200,8 +145,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), fixed(5, 0, 24), fixed(6, 0, 6)],
         fix: "#20709, #20707; for 3.4 unconfirmed",
         workaround: Some(Avoid("negative-revision")),
-        symptoms: Rules(&[Rule::NotRefused]),
-        evidence: |it| it.watch().is_some_and(|(_, watch)| watch.start_revision < 0),
     },
     Defect {
         name: "21671",
@@ -210,8 +153,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::StatusCode]),
-        evidence: |it| it.lessor_was_not_primary(),
     },
     Defect {
         name: "22209",
@@ -219,8 +160,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("keys-only")),
-        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead]),
-        evidence: |it| it.only_lacks_leases_of_keys_only_ranges(),
     },
     Defect {
         name: "snapshot-rename",
@@ -229,8 +168,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(SyncRename(".snap.db")),
-        symptoms: WRONG_DATA,
-        evidence: |it| it.lost_power_after_a_snapshot(),
     },
     Defect {
         name: "overtaken-progress",
@@ -239,8 +176,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::OvertakenProgress]),
-        evidence: |it| it.stream_requests_progress(),
     },
     Defect {
         name: "checkpointed-renewal",
@@ -249,8 +184,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]),
-        evidence: |it| it.lost_race() == Some(Race::Checkpoint),
     },
     Defect {
         name: "overtaken-renewal",
@@ -259,8 +192,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]),
-        evidence: |it| it.lost_race() == Some(Race::Expiry),
     },
     Defect {
         name: "compact-zero",
@@ -268,9 +199,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("compact-zero")),
-        // Nothing in a finding tells this from real corruption.
-        symptoms: Rules(&[]),
-        evidence: |_| false,
     },
     Defect {
         name: "quiet-watch",
@@ -279,8 +207,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::CancelReason]),
-        evidence: |it| it.snapshot_cancelled_the_watch(),
     },
     Defect {
         name: "empty-hash",
@@ -289,9 +215,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("empty-store")),
-        // Nothing in a finding tells this from real corruption.
-        symptoms: Rules(&[]),
-        evidence: |_| false,
     },
     Defect {
         name: "grant-unseen",
@@ -300,8 +223,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::GrantUnseen]),
-        evidence: |it| it.leader_had_just_begun(),
     },
     Defect {
         name: "last-voter",
@@ -310,8 +231,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: STALE_READS,
-        evidence: |it| it.last_voter_took_over_at_the_read(),
     },
     Defect {
         name: "refused-update",
@@ -319,8 +238,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::WrongList, Rule::WrongLocalList]),
-        evidence: |it| it.only_lists_urls_refused_before_a_restart(),
     },
     Defect {
         name: "unpinned-stream",
@@ -328,8 +245,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("negative-stream")),
-        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead]),
-        evidence: |it| it.streamed_at_a_negative_revision(),
     },
     Defect {
         name: "requeued-lock",
@@ -338,8 +253,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::WrongOwner]),
-        evidence: |it| it.lock_was_won_with_a_newer_key(),
     },
     Defect {
         name: "waiter-token",
@@ -348,8 +261,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::FalseError]),
-        evidence: |it| it.waited_beside_an_invalid_token(),
     },
     Defect {
         name: "auth-divergence",
@@ -357,9 +268,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "",
         workaround: Some(OnlyRoot),
-        // A run that meets it fails, like any other with a divergence.
-        symptoms: Rules(&[]),
-        evidence: |_| false,
     },
     Defect {
         name: "previous",
@@ -368,8 +276,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("previous")),
-        symptoms: Rules(&[Rule::PrevKv]),
-        evidence: |it| it.first_events_lack_previous_values(),
     },
     Defect {
         name: "removed",
@@ -377,12 +283,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: Rules(&[Rule::UnexpectedExit]),
-        evidence: |it| {
-            it.exited_with(None, "failed to find local ID in cluster members")
-                && it.follows_a_removal()
-                || it.exited_with(Some(ExitCause::Removal), "nil pointer dereference, in bbolt")
-        },
     },
     Defect {
         name: "snapshot-assertion",
@@ -390,8 +290,6 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Restart(SNAPSHOT_ASSERTION)),
-        symptoms: Rules(&[Rule::UnexpectedExit]),
-        evidence: |it| it.database_was_ahead_of_its_snapshot(),
     },
     Defect {
         name: "unread-meta",
@@ -399,7 +297,5 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), fixed(5, 0, 8)],
         fix: "#15222, which brings bbolt 1.3.7; for 3.4 unconfirmed",
         workaround: None,
-        symptoms: Rules(&[Rule::UnexpectedExit]),
-        evidence: |it| it.exited_with(Some(ExitCause::IoError), "invalid database"),
     },
 ];

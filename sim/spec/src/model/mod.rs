@@ -15,32 +15,54 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod txn;
-pub(crate) mod users;
+pub mod users;
 mod validate;
 
+pub use access::Access;
 use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, History, Imported, KeyValue, Put, Range, RangeReply,
-    Restored, Settings,
+    Restored, Settings, SortTarget,
 };
-
-pub(crate) use access::Access;
 pub use lease::Lease;
-pub(crate) use lease::leases_of;
-pub use range::{by_target, has_ties};
+use lease::Leases;
+pub(crate) use range::{by_target, shown};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use span::Span;
 pub use store::Change;
-
-use lease::Leases;
 use store::Store;
 
-/// The expected content of a successful reply.
+use crate::requests::edit_ranges;
+
+/// The successful replies that are allowed. They differ only in the order of ties, and in which
+/// ties a limit cuts off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The revision in its header.
+    /// The revision in the header.
     pub revision: i64,
-    /// Its body.
+    /// The body in which ties are in the order of their keys.
     pub body: Body,
+    /// For each range in the body that is sorted by a field which keys can share, in order: its
+    /// pairs with their values, and with the ties that its limit has cut off.
+    pub(crate) sorted: Vec<Vec<KeyValue>>,
+}
+
+impl Answer {
+    /// The answer for a body whose ranges still have their ties and values.
+    fn new(call: &Call, revision: i64, mut body: Body) -> Answer {
+        let mut sorted = Vec::new();
+        edit_ranges(call, &mut body, &mut |range, reply| {
+            if range.sort_target != SortTarget::Key {
+                sorted.push(reply.kvs.clone());
+            }
+            if reply.more {
+                reply.kvs.truncate(range.limit as usize);
+            }
+            if range.keys_only {
+                reply.kvs.iter_mut().for_each(|kv| *kv = shown(range, kv));
+            }
+        });
+        Answer { revision, body, sorted }
+    }
 }
 
 /// A checkpoint for `Model::undo`.
@@ -234,7 +256,7 @@ impl Model {
         };
         self.revision = self.pending();
         self.begun = self.store.changes().len();
-        Ok(Answer { revision: self.revision, body })
+        Ok(Answer::new(call, self.revision, body))
     }
 
     /// Executes a log entry. `None` when it concerns neither keys nor leases.
@@ -287,7 +309,7 @@ impl Model {
     /// The reply to a read of the keys at `revision` and of the current leases. The compact
     /// revision is not checked.
     pub fn read_at(&self, call: &Call, revision: i64) -> Answer {
-        Answer { revision, body: self.read(call, revision) }
+        Answer::new(call, revision, self.read(call, revision))
     }
 
     /// A checkpoint of the current state.

@@ -9,6 +9,7 @@ use detsim_record::{
 };
 
 use super::{Model, Refusal, Span};
+use crate::requests::branch;
 
 /// Which branch each transaction takes: this one, and those nested in the taken branch, in order.
 struct Path {
@@ -33,7 +34,7 @@ impl Model {
     /// The reply to a read-only transaction that is not refused.
     pub(super) fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare, revision));
-        let taken = if succeeded { &txn.success } else { &txn.failure };
+        let taken = branch(txn, succeeded);
         let answer = |op: &TxnOp| match op {
             TxnOp::Range(range) => {
                 Some(TxnOpReply::Range { revision, reply: self.range_as_of(range, revision) })
@@ -49,7 +50,7 @@ impl Model {
             TxnOp::Txn(nested) => Some(self.decide(nested)),
             _ => None,
         };
-        Path { succeeded, nested: taken(txn, succeeded).iter().filter_map(nested).collect() }
+        Path { succeeded, nested: branch(txn, succeeded).iter().filter_map(nested).collect() }
     }
 
     /// Whether a comparison holds at `revision` for every key of its span. An empty span is
@@ -66,7 +67,7 @@ impl Model {
 
     fn check(&self, txn: &Txn, path: &Path, refusals: &mut Vec<Refusal>) {
         let mut nested = path.nested.iter();
-        for op in taken(txn, path.succeeded) {
+        for op in branch(txn, path.succeeded) {
             match op {
                 TxnOp::Range(range) => refusals.extend(self.txn_range_refusal(range)),
                 TxnOp::Put(put) => self.put_refusals(put, refusals),
@@ -92,7 +93,7 @@ impl Model {
     fn execute(&mut self, txn: &Txn, path: &Path) -> TxnReply {
         let mut nested = path.nested.iter();
         let mut responses = Vec::new();
-        for op in taken(txn, path.succeeded) {
+        for op in branch(txn, path.succeeded) {
             responses.push(match op {
                 TxnOp::Range(range) => {
                     TxnOpReply::Range { revision: self.pending(), reply: self.range_now(range) }
@@ -117,10 +118,6 @@ impl Model {
         let (deleted, prev_kvs) = self.delete_range(delete);
         TxnOpReply::DeleteRange { revision: self.pending(), deleted, prev_kvs }
     }
-}
-
-fn taken(txn: &Txn, succeeded: bool) -> &[TxnOp] {
-    if succeeded { &txn.success } else { &txn.failure }
 }
 
 fn compare_one(compare: &Compare, kv: Option<&KeyValue>) -> bool {

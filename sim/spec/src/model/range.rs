@@ -4,11 +4,6 @@ use std::cmp::Ordering;
 
 use detsim_record::{Blob, KeyValue, Range, RangeReply, SortOrder, SortTarget};
 
-/// Whether the range sorts by a field that keys may share. The order of such ties is unspecified.
-pub fn has_ties(range: &Range) -> bool {
-    range.sort_target != SortTarget::Key
-}
-
 /// Compares by the sort target alone.
 pub fn by_target(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
     match target {
@@ -21,6 +16,7 @@ pub fn by_target(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
 }
 
 /// The reply to `range`, whose keys are given in ascending order. Ties stay in key order.
+/// The reply keeps its values, and goes beyond its limit to the last tie: see `Answer::new`.
 pub(super) fn reply<'a>(range: &Range, kvs: impl Iterator<Item = &'a KeyValue>) -> RangeReply {
     if range.count_only {
         return RangeReply { kvs: Vec::new(), more: false, count: kvs.count() as i64 };
@@ -40,13 +36,16 @@ pub(super) fn reply<'a>(range: &Range, kvs: impl Iterator<Item = &'a KeyValue>) 
     sort(range, &mut found);
     let more = limit > 0 && found.len() > limit;
     if more {
-        found.truncate(limit);
+        let is_tie = |kv: &&&KeyValue| by_target(range.sort_target, kv, found[limit - 1]).is_eq();
+        found.truncate(limit + found[limit..].iter().take_while(is_tie).count());
     }
-    let strip = |kv: &KeyValue| match range.keys_only {
-        true => KeyValue { value: Blob::default(), ..kv.clone() },
-        false => kv.clone(),
-    };
-    RangeReply { kvs: found.into_iter().map(strip).collect(), more, count }
+    RangeReply { kvs: found.into_iter().cloned().collect(), more, count }
+}
+
+/// A pair as the reply to a range shows it.
+pub fn shown(range: &Range, kv: &KeyValue) -> KeyValue {
+    let value = if range.keys_only { Blob::default() } else { kv.value.clone() };
+    KeyValue { value, ..kv.clone() }
 }
 
 fn has_filters(range: &Range) -> bool {

@@ -1,32 +1,36 @@
 //! Classifies the outcomes of operations: whether they took effect, and why they failed.
+//!
+//! etcd's guarantees call an operation complete when its client has a response. After a timeout or
+//! a lost connection, a write may have taken effect, or may do so at any later time.
 
 use detsim_record::{AuthCall, Body, Call, History, Operation, Outcome, Reply};
 
+use crate::errors::TIMED_OUT;
 use crate::model::Refusal;
 
 /// A write at the limit of its quota is applied and then refused with this text.
-pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+pub const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The refusal of a request above `--max-request-bytes`.
-pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
+pub const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// The refusal of a token that has expired or was revoked.
-pub(crate) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
+pub const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 
 /// The error for a request without permission.
-pub(crate) const DENIED: &str = "etcdserver: permission denied";
+pub const DENIED: &str = "etcdserver: permission denied";
 
 /// The error for a request authenticated before users or roles changed.
-pub(crate) const OLD: &str = "etcdserver: revision of auth store is old";
+pub const OLD: &str = "etcdserver: revision of auth store is old";
 
 /// Whether the client gave up before any response.
-pub(crate) fn is_client_timeout(outcome: &Outcome) -> bool {
+pub fn is_client_timeout(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
-        if text.starts_with("context deadline exceeded"))
+        if text.starts_with(TIMED_OUT))
 }
 
 /// Whether the client or the member gave up.
-pub(crate) fn is_timeout(outcome: &Outcome) -> bool {
+pub fn is_timeout(outcome: &Outcome) -> bool {
     is_client_timeout(outcome)
         || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
             if text.starts_with("etcdserver: request timed out"))
@@ -39,7 +43,7 @@ pub fn is_no_space_error(outcome: &Outcome) -> bool {
 
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Completion<'a> {
+pub enum Completion<'a> {
     /// The operation succeeded.
     Answered(&'a Reply),
     /// The request was invalid, in itself or in the state at that moment.
@@ -51,7 +55,7 @@ pub(crate) enum Completion<'a> {
 }
 
 /// How the operation ended.
-pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
+pub fn completion(operation: &Operation) -> Completion<'_> {
     let is_stream_of_the_present =
         matches!(&operation.call, Call::Range(it) if it.streamed && it.revision <= 0);
     match &operation.outcome {
@@ -69,7 +73,7 @@ pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
 }
 
 /// Whether a request, if it takes effect, revokes the token of an earlier login.
-pub(crate) fn revokes_token(call: &Call, login: &Call) -> bool {
+pub fn revokes_token(call: &Call, login: &Call) -> bool {
     let (Call::Auth(change), Call::Authenticate { user: own, .. }) = (call, login) else {
         return false;
     };
@@ -80,7 +84,7 @@ pub(crate) fn revokes_token(call: &Call, login: &Call) -> bool {
 }
 
 /// Whether all replies that carry a cluster id carry the same one.
-pub(crate) fn is_one_cluster(history: &History) -> bool {
+pub fn is_one_cluster(history: &History) -> bool {
     let mut clusters = history.operations.iter().filter_map(|operation| match &operation.outcome {
         Some(Outcome::Ok(reply)) => Some(reply.header.cluster_id).filter(|id| *id != 0),
         _ => None,
@@ -89,7 +93,7 @@ pub(crate) fn is_one_cluster(history: &History) -> bool {
 }
 
 /// The request with the server-chosen lease id filled in; `None` if that id is unknown.
-pub(crate) fn resolved(operation: &Operation) -> Option<Call> {
+pub fn resolved(operation: &Operation) -> Option<Call> {
     match (&operation.call, completion(operation)) {
         (&Call::LeaseGrant { id: 0, ttl_s }, Completion::Answered(reply)) => match reply.body {
             Body::LeaseGrant { id, .. } => Some(Call::LeaseGrant { id, ttl_s }),
@@ -98,4 +102,9 @@ pub(crate) fn resolved(operation: &Operation) -> Option<Call> {
         (Call::LeaseGrant { id: 0, .. }, _) => None,
         (call, _) => Some(call.clone()),
     }
+}
+
+/// Whether the operation certainly had no effect.
+pub fn had_no_effect(operation: &Operation) -> bool {
+    matches!(completion(operation), Completion::Failed | Completion::Refused(_))
 }

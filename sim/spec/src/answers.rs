@@ -1,0 +1,230 @@
+//! Decides whether an outcome is among those that the model allows, and describes the first
+//! difference if it is not. Every field of a reply is compared.
+//!
+//! Three things are open. Pairs with equal sort keys may come in any order, and a limit may cut off
+//! any of them (contract-api.md, section 2.3). A compaction may report a later revision. And a
+//! field that an imported history does not record holds `UNRECORDED`, which matches any value.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::slice::Iter;
+
+use detsim_record::{
+    Body, Call, KeyValue, Range, RangeReply, Reply, Rule, SortTarget, Txn, TxnOp, TxnOpReply,
+    TxnReply, UNRECORDED,
+};
+
+use crate::describe;
+use crate::model::{Answer, Model, Refusal, by_target, shown};
+use crate::outcomes::Completion;
+use crate::requests::{branch, has_changes};
+
+/// The create revision of a put of which it is known only that its key existed before.
+pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
+
+/// How an outcome differs from those that are allowed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Disagreement {
+    /// The rule that it violates.
+    pub rule: Rule,
+    /// A clause with the actual and the expected content.
+    pub text: String,
+}
+
+type Agreement = Result<(), Disagreement>;
+
+impl Model {
+    /// What is wrong with an outcome, if anything. The model has just executed the request, with
+    /// this `result`.
+    pub fn disagreement(
+        &self,
+        call: &Call,
+        result: &Result<Answer, Refusal>,
+        got: Completion<'_>,
+    ) -> Option<Disagreement> {
+        let (rule, text) = match (got, result) {
+            (Completion::Unknown, _) | (Completion::Failed, Err(_)) => return None,
+            (Completion::Answered(reply), Ok(answer)) => return answer.disagreement(call, reply),
+            (Completion::Refused(refusal), Err(_)) if self.refusals(call).contains(&refusal) => {
+                return None;
+            }
+            (Completion::Failed, Ok(answer)) if !has_effect(&answer.body) => return None,
+            (Completion::Answered(_), Err(refusal)) => (
+                Rule::WrongReply,
+                format!("it succeeded, but should have failed with: {}", refusal.text()),
+            ),
+            (Completion::Refused(refusal), _) => (
+                Rule::WrongReply,
+                format!("it failed with an error that does not apply: {}", refusal.text()),
+            ),
+            (Completion::Failed, Ok(_)) => (
+                Rule::FailedWriteApplied,
+                "the client received an error, but the write took effect".to_owned(),
+            ),
+        };
+        Some(Disagreement { rule, text })
+    }
+}
+
+fn has_effect(body: &Body) -> bool {
+    match body {
+        Body::DeleteRange { deleted, .. } => *deleted > 0,
+        Body::Txn(reply) => has_changes(reply),
+        _ => true,
+    }
+}
+
+impl Answer {
+    /// What is wrong with a reply to the request that has this answer, if anything.
+    pub fn disagreement(&self, call: &Call, got: &Reply) -> Option<Disagreement> {
+        // The reply to a compaction has the revision at the time when it is sent.
+        let is_later = matches!(call, Call::Compact { .. }) && got.header.revision > self.revision;
+        let header = if is_later { Ok(()) } else { revision(got.header.revision, self.revision) };
+        header.and_then(|()| self.body(call, &got.body)).err()
+    }
+
+    fn body(&self, call: &Call, got: &Body) -> Agreement {
+        let sorted = &mut self.sorted.iter();
+        match (call, got, &self.body) {
+            (Call::Range(range), Body::Range(got), Body::Range(usual)) => {
+                ranges(range, got, usual, sorted)
+            }
+            (Call::Txn(txn), Body::Txn(got), Body::Txn(usual)) => txns(txn, got, usual, sorted),
+            (_, Body::Put { prev_kv: got }, Body::Put { prev_kv: usual }) => {
+                pairs(Rule::WrongPrevKv, got.as_slice(), usual.as_slice())
+            }
+            (
+                _,
+                Body::DeleteRange { deleted: count, prev_kvs: got },
+                Body::DeleteRange { deleted, prev_kvs },
+            ) => {
+                field("deleted", count, deleted)?;
+                pairs(Rule::WrongPrevKv, got, prev_kvs)
+            }
+            (_, got, usual) => field("the reply", got, usual),
+        }
+    }
+}
+
+fn txns(
+    txn: &Txn,
+    got: &TxnReply,
+    usual: &TxnReply,
+    sorted: &mut Iter<'_, Vec<KeyValue>>,
+) -> Agreement {
+    field("succeeded", got.succeeded, usual.succeeded)?;
+    field("the number of responses", got.responses.len(), usual.responses.len())?;
+    let responses = got.responses.iter().zip(&usual.responses);
+    branch(txn, usual.succeeded).iter().zip(responses).try_for_each(|step| match step {
+        (TxnOp::Txn(txn), (TxnOpReply::Txn(got), TxnOpReply::Txn(usual))) => {
+            txns(txn, got, usual, sorted)
+        }
+        (
+            TxnOp::Range(range),
+            (
+                TxnOpReply::Range { revision: at, reply: got },
+                TxnOpReply::Range { revision: due, reply },
+            ),
+        ) => {
+            revision(*at, *due)?;
+            ranges(range, got, reply, sorted)
+        }
+        (
+            _,
+            (
+                TxnOpReply::Put { revision: at, prev_kv: got },
+                TxnOpReply::Put { revision: due, prev_kv },
+            ),
+        ) => {
+            revision(*at, *due)?;
+            pairs(Rule::WrongPrevKv, got.as_slice(), prev_kv.as_slice())
+        }
+        (
+            _,
+            (
+                TxnOpReply::DeleteRange { revision: at, deleted: count, prev_kvs: got },
+                TxnOpReply::DeleteRange { revision: due, deleted, prev_kvs },
+            ),
+        ) => {
+            revision(*at, *due)?;
+            field("deleted", count, deleted)?;
+            pairs(Rule::WrongPrevKv, got, prev_kvs)
+        }
+        (_, (got, usual)) => field("a response", got, usual),
+    })
+}
+
+fn ranges(
+    range: &Range,
+    got: &RangeReply,
+    usual: &RangeReply,
+    sorted: &mut Iter<'_, Vec<KeyValue>>,
+) -> Agreement {
+    let candidates = (range.sort_target != SortTarget::Key).then(|| sorted.next()).flatten();
+    pairs(Rule::WrongReply, &got.kvs, &usual.kvs).or_else(|wrong| {
+        let is_allowed = got.kvs.len() == usual.kvs.len()
+            && candidates.is_some_and(|candidates| differs_in_ties(range, &got.kvs, candidates));
+        if is_allowed { Ok(()) } else { Err(wrong) }
+    })?;
+    field("count", got.count, usual.count)?;
+    field("more", got.more, usual.more)
+}
+
+/// Whether each pair is another one of the sorted candidates, and has the sort key of its position.
+fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> bool {
+    let mut unused = BTreeMap::from_iter(candidates.iter().map(|kv| (&kv.key, kv)));
+    got.iter().zip(candidates).all(|(got, usual)| {
+        unused.remove(&got.key).is_some_and(|own| {
+            by_target(range.sort_target, own, usual).is_eq()
+                && is_consistent_with(&shown(range, own), got)
+        })
+    })
+}
+
+fn pairs(rule: Rule, got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
+    let same =
+        got.iter().zip(usual).take_while(|(got, usual)| is_consistent_with(usual, got)).count();
+    let text = match (got.get(same), usual.get(same)) {
+        (None, None) => return Ok(()),
+        (Some(got), Some(usual)) if got.key == usual.key => {
+            let (got, usual) = describe::differing(got, usual);
+            format!("it says {got} instead of {usual}")
+        }
+        (_, Some(usual)) if got.iter().all(|it| it.key != usual.key) => {
+            format!("it lacks {}", describe::key_value(usual))
+        }
+        (got, usual) => {
+            let misplaced = got.or(usual).expect("one of them has another pair");
+            format!("it shows {} where that does not belong", describe::key_value(misplaced))
+        }
+    };
+    Err(Disagreement { rule, text })
+}
+
+fn revision(got: i64, due: i64) -> Agreement {
+    let got = if got == UNRECORDED { due } else { got };
+    field("the revision", got, due)
+        .map_err(|wrong| Disagreement { rule: Rule::WrongRevision, ..wrong })
+}
+
+fn field<T: Debug + PartialEq>(name: &str, got: T, due: T) -> Agreement {
+    let text = || format!("{name} is {got:?} instead of {due:?}");
+    if got == due { Ok(()) } else { Err(Disagreement { rule: Rule::WrongReply, text: text() }) }
+}
+
+/// Whether a pair matches one that a client has `seen` in every field that is recorded.
+pub fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
+    let fits = |actual: i64, seen: i64| seen == actual || seen == UNRECORDED;
+    kv == seen
+        || (&kv.key, &kv.value) == (&seen.key, &seen.value)
+            && (fits(kv.create_revision, seen.create_revision)
+                || seen.create_revision == CREATED_EARLIER && kv.version > 1)
+            && fits(kv.mod_revision, seen.mod_revision)
+            && fits(kv.version, seen.version)
+            && fits(kv.lease, seen.lease)
+}
+
+/// Whether a pair leaves a field unrecorded.
+pub fn has_gaps(kv: &KeyValue) -> bool {
+    [kv.create_revision, kv.mod_revision, kv.version, kv.lease].contains(&UNRECORDED)
+}

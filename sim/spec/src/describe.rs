@@ -1,0 +1,94 @@
+//! Short, human-readable descriptions of operations and replies, for findings.
+
+use detsim_record::{
+    Blob, Command, History, KeyValue, MemberIndex, Operation, PerMember, UNRECORDED, words,
+};
+
+use crate::answers::CREATED_EARLIER;
+
+/// A member's name in the scenario.
+pub fn member(history: &History, member: MemberIndex) -> String {
+    history.members.at(member).map_or_else(|| format!("#{member}"), |name| name.0.clone())
+}
+
+/// Member ids as etcd prints them: `[8211f1d0f64f3269 91bc3c398fb3c146]`.
+pub fn identities(identities: &[u64]) -> String {
+    let names: Vec<_> = identities.iter().map(|identity| format!("{identity:x}")).collect();
+    format!("[{}]", names.join(" "))
+}
+
+/// An operation with its number: `op 4 (put a = 1)`.
+pub fn operation(operation: &Operation) -> String {
+    /// The most characters to print, so that a long transaction does not bury what is said of it.
+    const CHARS_MAX: usize = 70;
+    format!("op {} ({})", operation.id.0, words::cut(&words::call(&operation.call), CHARS_MAX))
+}
+
+/// The command of a log entry.
+pub fn command(command: &Command) -> String {
+    match command {
+        Command::Client(call) => words::call(call),
+        Command::TermStart => "a term begins".to_owned(),
+        Command::ConfChange { what, .. } => format!("member change: {what}"),
+        Command::Attributes { name, .. } => format!("{name} publishes its attributes"),
+        Command::ClusterVersion(minor) => format!("the cluster version becomes 3.{minor}"),
+        Command::Downgrade(Some(minor)) => format!("a downgrade to 3.{minor} begins"),
+        Command::Downgrade(None) => "the downgrade ends".to_owned(),
+        Command::LeaseCheckpoints(_) => "a checkpoint of leases".to_owned(),
+        Command::Internal { what } => what.clone(),
+        Command::Restored { bumped: 0, .. } => "a snapshot's content".to_owned(),
+        Command::Restored { bumped, .. } => {
+            format!("a snapshot's content, {bumped} revisions higher")
+        }
+        Command::Imported(imported) => {
+            format!("an imported snapshot's content, at revision {}", imported.revision)
+        }
+        Command::LeaseExpired { id } => format!("lease {id} expires"),
+    }
+}
+
+/// A key with its counters, as far as they are recorded.
+pub fn key_value(kv: &KeyValue) -> String {
+    let lease = if kv.lease == 0 { String::new() } else { recorded(" lease", kv.lease) };
+    format!(
+        "{:?}={}{}{}{}{lease}",
+        kv.key,
+        value(&kv.value),
+        recorded(" created", kv.create_revision),
+        recorded(" modified", kv.mod_revision),
+        recorded(" version", kv.version)
+    )
+}
+
+/// Two pairs that differ. Their values are left out up to shortly before the first difference, so
+/// that it shows even in long lists.
+pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {
+    const CONTEXT: usize = 40;
+    let same = one.value.0.iter().zip(other.value.0.iter()).take_while(|(a, b)| a == b).count();
+    let show = |kv: &KeyValue| match same.checked_sub(CONTEXT) {
+        Some(skipped @ 1..) => {
+            let value = Blob([b"...", &kv.value.0[skipped..]].concat().into());
+            key_value(&KeyValue { value, ..kv.clone() })
+        }
+        _ => key_value(kv),
+    };
+    (show(one), show(other))
+}
+
+/// A value, truncated if long.
+fn value(value: &Blob) -> String {
+    const SHOWN_MAX: usize = 400;
+    match value.0.len() {
+        ..=SHOWN_MAX => format!("{value:?}"),
+        bytes => format!("{:?}… ({bytes} bytes)", Blob(value.0[..SHOWN_MAX / 4].into())),
+    }
+}
+
+/// A labelled number; empty if an imported history does not record it.
+fn recorded(what: &str, number: i64) -> String {
+    match number {
+        UNRECORDED => String::new(),
+        CREATED_EARLIER => format!("{what} earlier"),
+        _ => format!("{what} {number}"),
+    }
+}

@@ -1,0 +1,254 @@
+//! Takes requests and their replies apart. A transaction may nest others, and has two branches of
+//! which one is taken. These functions list its parts in all branches, or the steps that it took.
+
+use std::collections::BTreeSet;
+
+use detsim_record::{
+    Blob, Body, Call, Compare, DeleteRange, History, KeyValue, Operator, Put, Range, RangeReply,
+    Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+};
+
+use crate::model::Span;
+use crate::outcomes::had_no_effect;
+
+/// One operation of an answered request, with its part of the reply.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the fields are those of etcd's messages")]
+pub enum Step<'a> {
+    Range { range: &'a Range, reply: &'a RangeReply },
+    Put { put: &'a Put, prev_kv: Option<&'a KeyValue> },
+    Delete { delete: &'a DeleteRange, deleted: i64, prev_kvs: &'a [KeyValue] },
+}
+
+impl<'a> Step<'a> {
+    /// Whether the step changed a key.
+    pub fn is_change(&self) -> bool {
+        match self {
+            Step::Range { .. } => false,
+            Step::Put { .. } => true,
+            Step::Delete { deleted, .. } => *deleted > 0,
+        }
+    }
+
+    /// The pairs that the step returned, and whether their values were omitted.
+    pub fn kvs(&self) -> (&'a [KeyValue], bool) {
+        match self {
+            Step::Range { range, reply, .. } => (&reply.kvs, range.keys_only),
+            Step::Put { prev_kv, .. } => (prev_kv.map_or(&[], std::slice::from_ref), false),
+            Step::Delete { prev_kvs, .. } => (prev_kvs, false),
+        }
+    }
+}
+
+/// All that an answered request did.
+#[derive(Clone, Debug, Default)]
+pub struct Taken<'a> {
+    /// The steps, in the order of their execution.
+    pub steps: Vec<Step<'a>>,
+    /// The comparisons that held in the state before the request.
+    pub held: Vec<&'a Compare>,
+}
+
+/// What a request did. That is nothing if it is not about keys, or its reply is of another kind.
+pub fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
+    let mut taken = Taken::default();
+    match (call, &reply.body) {
+        (Call::Range(range), Body::Range(reply)) => taken.steps.push(Step::Range { range, reply }),
+        (Call::Put(put), Body::Put { prev_kv }) => {
+            taken.steps.push(Step::Put { put, prev_kv: prev_kv.as_ref() });
+        }
+        (Call::DeleteRange(delete), Body::DeleteRange { deleted, prev_kvs }) => {
+            taken.steps.push(Step::Delete { delete, deleted: *deleted, prev_kvs });
+        }
+        (Call::Txn(txn), Body::Txn(reply)) => taken.txn(txn, reply),
+        _ => {}
+    }
+    taken
+}
+
+impl<'a> Taken<'a> {
+    fn txn(&mut self, txn: &'a Txn, reply: &'a TxnReply) {
+        if reply.succeeded {
+            self.held.extend(&txn.compare);
+        }
+        for pair in branch(txn, reply.succeeded).iter().zip(&reply.responses) {
+            match pair {
+                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {
+                    self.steps.push(Step::Range { range, reply });
+                }
+                (TxnOp::Put(put), TxnOpReply::Put { prev_kv, .. }) => {
+                    self.steps.push(Step::Put { put, prev_kv: prev_kv.as_ref() });
+                }
+                (TxnOp::DeleteRange(delete), TxnOpReply::DeleteRange { deleted, prev_kvs, .. }) => {
+                    self.steps.push(Step::Delete { delete, deleted: *deleted, prev_kvs });
+                }
+                (TxnOp::Txn(nested), TxnOpReply::Txn(reply)) => self.txn(nested, reply),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The operations that a transaction executes if its comparisons have succeeded, or have not.
+pub fn branch(txn: &Txn, succeeded: bool) -> &[TxnOp] {
+    if succeeded { &txn.success } else { &txn.failure }
+}
+
+/// Calls `edit` with each range that a request has executed and its reply, in order.
+pub fn edit_ranges(call: &Call, body: &mut Body, edit: &mut impl FnMut(&Range, &mut RangeReply)) {
+    fn walk(txn: &Txn, reply: &mut TxnReply, edit: &mut impl FnMut(&Range, &mut RangeReply)) {
+        for pair in branch(txn, reply.succeeded).iter().zip(&mut reply.responses) {
+            match pair {
+                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => edit(range, reply),
+                (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => walk(txn, reply, edit),
+                _ => {}
+            }
+        }
+    }
+    match (call, body) {
+        (Call::Range(range), Body::Range(reply)) => edit(range, reply),
+        (Call::Txn(txn), Body::Txn(reply)) => walk(txn, reply, edit),
+        _ => {}
+    }
+}
+
+/// The mod revision that a successful comparison implies for its key; 0 if the key is absent.
+pub fn compared_version(compare: &Compare) -> Option<i64> {
+    if compare.operator != Operator::Equal || !compare.range_end.is_empty() {
+        return None;
+    }
+    match compare.target {
+        Target::Mod(modified) => Some(modified),
+        Target::Create(0) | Target::Version(0) => Some(0),
+        _ => None,
+    }
+}
+
+/// Whether a range reply lists every current key of its span, so that the others are absent.
+pub fn is_whole(range: &Range, reply: &RangeReply) -> bool {
+    let filters = [
+        range.min_mod_revision,
+        range.max_mod_revision,
+        range.min_create_revision,
+        range.max_create_revision,
+        range.revision,
+    ];
+    filters.iter().all(|filter| *filter == 0) && !range.count_only && !reply.more
+}
+
+/// Whether a transaction's reply shows that it changed a key.
+pub fn has_changes(reply: &TxnReply) -> bool {
+    reply.responses.iter().any(|response| match response {
+        TxnOpReply::Range { .. } => false,
+        TxnOpReply::Put { .. } => true,
+        TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
+        TxnOpReply::Txn(reply) => has_changes(reply),
+    })
+}
+
+/// A comparison or an operation of a request about keys.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the variants are those of etcd's messages")]
+pub enum Part<'a> {
+    Compare(&'a Compare),
+    Range(&'a Range),
+    Put(&'a Put),
+    Delete(&'a DeleteRange),
+}
+
+/// The parts of a request, in all branches of all its transactions.
+pub fn parts(call: &Call) -> Vec<Part<'_>> {
+    fn of_txn(txn: &Txn) -> Vec<Part<'_>> {
+        let mut parts = Vec::from_iter(txn.compare.iter().map(Part::Compare));
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Range(range) => parts.push(Part::Range(range)),
+                TxnOp::Put(put) => parts.push(Part::Put(put)),
+                TxnOp::DeleteRange(delete) => parts.push(Part::Delete(delete)),
+                TxnOp::Txn(nested) => parts.extend(of_txn(nested)),
+            }
+        }
+        parts
+    }
+    match call {
+        Call::Range(range) => vec![Part::Range(range)],
+        Call::Put(put) => vec![Part::Put(put)],
+        Call::DeleteRange(delete) => vec![Part::Delete(delete)],
+        Call::Txn(txn) => of_txn(txn),
+        _ => Vec::new(),
+    }
+}
+
+/// The ranges of a request, in all branches.
+pub fn ranges(call: &Call) -> impl Iterator<Item = &Range> {
+    parts(call)
+        .into_iter()
+        .filter_map(|it| if let Part::Range(range) = it { Some(range) } else { None })
+}
+
+/// The puts of a request, in all branches.
+pub fn puts(call: &Call) -> impl Iterator<Item = &Put> {
+    parts(call).into_iter().filter_map(|it| if let Part::Put(put) = it { Some(put) } else { None })
+}
+
+/// The spans of keys that a request may delete, in all branches.
+pub fn deletions(call: &Call) -> impl Iterator<Item = Span<'_>> {
+    parts(call).into_iter().filter_map(|part| match part {
+        Part::Delete(delete) => Some(Span::new(&delete.key, &delete.range_end)),
+        _ => None,
+    })
+}
+
+/// The leases to which a request's puts attach keys, in all branches.
+pub fn leases_of(call: &Call) -> BTreeSet<i64> {
+    puts(call).map(|put| put.lease).filter(|lease| *lease != 0).collect()
+}
+
+/// Whether a full database refuses the request.
+pub fn takes_space(call: &Call) -> bool {
+    call.may_put() || matches!(call, Call::LeaseGrant { .. })
+}
+
+/// The bytes of keys and values in each part of a request.
+pub fn payloads(call: &Call) -> Vec<usize> {
+    if let Call::Auth(_) | Call::Authenticate { .. } = call {
+        // Names and passwords, with room for their spelling.
+        return vec![format!("{call:?}").len()];
+    }
+    let bytes = |part| match part {
+        Part::Compare(Compare { key, target: Target::Value(value), .. })
+        | Part::Put(Put { key, value, .. }) => key.0.len() + value.0.len(),
+        Part::Compare(Compare { key, range_end, .. })
+        | Part::Range(Range { key, range_end, .. })
+        | Part::Delete(DeleteRange { key, range_end, .. }) => key.0.len() + range_end.0.len(),
+    };
+    parts(call).into_iter().map(bytes).collect()
+}
+
+/// Keys that may be deleted: a delete request covers them, they were put with a lease, or a
+/// restored snapshot shows either.
+#[derive(Clone, Debug, Default)]
+pub struct DeletableKeys<'a> {
+    spans: Vec<Span<'a>>,
+    single: BTreeSet<&'a Blob>,
+}
+
+impl<'a> DeletableKeys<'a> {
+    /// Collects the deletable keys of a history.
+    pub fn of(history: &'a History) -> DeletableKeys<'a> {
+        let restored =
+            history.restored.iter().flat_map(|it| &it.content).flat_map(|it| it.changes.iter());
+        let restored = restored.filter(|it| it.is_delete || it.kv.lease != 0).map(|it| &it.kv.key);
+        let calls = history.operations.iter().filter(|it| !had_no_effect(it)).map(|it| &it.call);
+        let leased = calls.clone().flat_map(puts).filter(|put| put.lease != 0).map(|put| &put.key);
+        DeletableKeys {
+            spans: calls.flat_map(deletions).collect(),
+            single: restored.chain(leased).collect(),
+        }
+    }
+
+    /// Whether the key may be deleted.
+    pub fn holds(&self, key: &Blob) -> bool {
+        self.single.contains(key) || self.spans.iter().any(|span| span.holds(key))
+    }
+}

@@ -1,15 +1,17 @@
 //! Collects the events that a run's summary ("story") may mention, each as one line: faults, wiped
 //! and restored disks, elections, and changes in membership and availability.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::names::Names;
+use detsim_record::{
+    Body, Call, FaultEvent, Finding, MemberIndex, Operation, Outcome, PerMember, RunRecord,
+    ServerProcess, Time,
+};
 
 use super::bands::Band;
 use super::service::Service;
 use super::timelines::{MemberState, MemberTimelines, Segment};
-use detsim_record::names::Names;
-use detsim_record::{
-    Body, Call, FaultEvent, MemberIndex, Operation, Outcome, PerMember, RunRecord, ServerProcess,
-};
 
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

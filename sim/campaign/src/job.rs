@@ -292,7 +292,7 @@ fn judged(
     }
     let length = record.history.operations.len() + record.history.watched.len();
     if length < LONG_HISTORY || choice.has_audience() {
-        return registry.judge(record);
+        return detsim::run::judge(&registry, record);
     }
     judge_until_interrupted(registry, record).unwrap_or_else(|| RunRecord {
         verdict: Verdict::Undecided,
@@ -304,7 +304,7 @@ fn judged(
 /// Checkers cannot be stopped, so they get a thread that is left behind if a signal arrives.
 fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
-        let judged = registry.judge(record);
+        let judged = detsim::run::judge(&registry, record);
         RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..judged }
     });
     while !judge.is_finished() {

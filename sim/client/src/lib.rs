@@ -33,8 +33,10 @@ use detsim_kernel::seed::Streams;
 use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
 };
+use detsim_spec::errors;
 use detsim_world::options::Options;
 use detsim_world::{Detail, LoginScope, RawResponse, WorldEvent};
+use prost::Message;
 
 pub use self::answers::Unreadable;
 pub use self::codec::Codec;
@@ -45,7 +47,6 @@ pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
 use self::pool::{Pool, Route};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::Shape;
-use prost::Message;
 
 /// How clients use their connections.
 #[derive(Clone, Copy, Debug)]
@@ -391,7 +392,7 @@ impl Clients {
             }
             ServerFrame::Unprocessed(name) => {
                 for op in self.operations_of(name) {
-                    self.complete(sockets, op, Outcome::Fail("connection refused".to_owned()));
+                    self.complete(sockets, op, Outcome::Fail(errors::REFUSED.to_owned()));
                 }
             }
         }
@@ -404,7 +405,7 @@ impl Clients {
         for op in operations {
             let pending = &self.pending[&op];
             let why =
-                if pending.unsent.is_some() { "connection refused" } else { "connection lost" };
+                if pending.unsent.is_some() { errors::REFUSED } else { errors::CONNECTION_LOST };
             self.complete(sockets, op, pending.unanswered(why));
         }
     }
@@ -439,10 +440,8 @@ impl Clients {
             (Awaited::Timeout(header, all), _) if !all.is_empty() => {
                 Outcome::Ok(Reply { header: *header, body: Body::Observed(all.clone()) })
             }
-            (_, None) => pending.unanswered("context deadline exceeded"),
-            (_, Some(_)) => pending.unanswered(
-                "context deadline exceeded while waiting for connections to become ready",
-            ),
+            (_, None) => pending.unanswered(errors::TIMED_OUT),
+            (_, Some(_)) => pending.unanswered(errors::UNCONNECTED),
         };
         self.cancel(sockets, op);
         self.complete(sockets, op, outcome);
@@ -512,10 +511,10 @@ impl Clients {
                 return self.events.push_back(ClientEvent::Saved(op, name, chunks));
             }
             (Ok(()), Awaited::Range(Some(all))) => pending.answered(Response::Range(*all)),
-            (Ok(()), _) => pending.unanswered("the stream ended without an answer"),
+            (Ok(()), _) => pending.unanswered(errors::STREAM_ENDED),
             // The error describes the state after the first chunk was sent.
             (Err(error), Awaited::Range(Some(_))) => {
-                pending.unanswered(&format!("the stream broke off: {}", error.text()))
+                pending.unanswered(&format!("{}{}", errors::STREAM_BROKE, error.text()))
             }
             (Err(error), _) => pending.refused(error),
         };

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use detcd::member::io::StreamMessage;
-use detcd::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detcd::proto::etcdserverpb::{self as pb};
 use detcd_wire::grpc;
 use detsim_record::{Call, Operation, Outcome, RunRecord};
+use detsim_spec::errors;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
@@ -18,7 +20,7 @@ use crate::convert::{self, Shape};
 pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 
 /// Client errors that mean no response arrived.
-const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
+const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, errors::TIMED_OUT];
 
 /// The protobuf definitions of etcd's API.
 pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {

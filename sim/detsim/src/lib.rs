@@ -32,16 +32,19 @@
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
-pub use detsim_harness::{run, workload};
+pub use detsim_harness::workload;
 pub use detsim_hosts::{self as hosts, backup, disk};
 pub use detsim_json::Json;
-pub use detsim_judge::{check, defects, invariance, judge, model};
+pub use detsim_judge::{check, defects, invariance, judge};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
+pub mod run;
+
 #[cfg(feature = "allocator")]
 pub use detsim_loop::allocator;
 pub use detsim_loop::{self as loop_world, bench, loop_world};
 pub use detsim_measure as measure;
 pub use detsim_record as record;
 pub use detsim_search::{certainty, shrink, swarm};
+pub use detsim_spec::{self as spec, model};
 pub use detsim_world as world;

@@ -7,4 +7,4 @@ pub mod invariance;
 mod refusals;
 mod verdict;
 
-pub use verdict::{Check, is_allowed, judge, rules};
+pub use verdict::judge;

@@ -7,32 +7,16 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Activity, CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
-    Rule, RunRecord, Time, Verdict, current_name, diagnosis, former_names,
+    Activity, Check, CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed,
+    Policy, Rule, RunRecord, Time, Verdict, current_name, diagnosis, former_names,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
 use crate::defects::{self, Data};
 use crate::refusals::{self, Excuse};
 
-/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
-/// report, which has its name, and says there what it has checked.
-pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
-
 /// How many accepted findings of one defect a record keeps.
 const ACCEPTED_KEPT_MAX: usize = 5;
-
-/// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
-pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
-    const OF_THE_RUNNER: [&str; 5] = ["expect", "converge", "disk", "restore", "application"];
-    let checkers = Checker::ALL.iter().map(|checker| checker.name()).chain(OF_THE_RUNNER);
-    let all = checkers.flat_map(|name| Rule::of_checker(name).map(move |rule| (name, rule)));
-    all.filter(|(_, rule)| {
-        !rule.is_foreign() && !matches!(rule, Rule::ExpectFinding | Rule::ExpectChecked)
-    })
-    .map(|(checker, rule)| (checker, rule.name()))
-    .chain(former_names().filter_map(|(former, _)| former.split_once('/')))
-}
 
 /// Returns the record with its findings, labels, reports and verdict. These depend only on its
 /// `policy`, `execution`, `history` and `internals`, and replace those of any earlier judgement.
@@ -53,7 +37,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.checked, run.not_checked) = coverage(&run);
 
     let counts = |it: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(it));
-    let observed = run.execution.deviations.iter().filter(counts).map(finding);
+    let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
     let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
     let warnings = take_warnings(&mut run);
@@ -144,40 +128,9 @@ fn take_accepted(run: &RunRecord, data: &Data, reports: &mut [CheckReport]) -> V
     kept
 }
 
-/// Whether the script has an `allow finding` for what the runner has seen, so that it can go on.
-pub fn is_allowed(policy: &Policy, deviation: &Deviation) -> bool {
-    policy.allowed.iter().any(|name| finding(deviation).is_named(name))
-}
-
 /// Whether the script expects or allows a finding.
 fn is_meant(policy: &Policy, finding: &Finding) -> bool {
     policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))
-}
-
-/// The finding that a deviation of the runner amounts to.
-fn finding(deviation: &Deviation) -> Finding {
-    let Deviation { at, event, what, operations, .. } = deviation;
-    let (rule, members) = match event {
-        Observed::Unmet(kind) => {
-            (Rule::named("expect", kind).expect("each kind has a rule"), Vec::new())
-        }
-        Observed::NoRecovery(survivors) => (Rule::Stuck, survivors.clone()),
-        Observed::StillRunning(member) => (Rule::DoesNotStop, vec![*member]),
-        Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![*member]),
-        Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![*member]),
-        Observed::NotResumed(activity) => {
-            let rule = match activity {
-                Activity::Registered => Rule::NotRegistered,
-                Activity::Renewing => Rule::NotRenewing,
-                Activity::Watching => Rule::NotWatching,
-                Activity::Calling | Activity::Writing => Rule::NotCalling,
-            };
-            (rule, deviation.apps.clone())
-        }
-        Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
-        Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
-    };
-    Finding { operations: operations.clone(), members, ..Finding::of(rule, what.clone(), *at) }
 }
 
 /// The harness's error, or what a completed script expected of the judge in vain. No script can

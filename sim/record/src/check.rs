@@ -6,7 +6,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
-use crate::{current_name, former_names};
+use crate::{History, Internals, current_name, former_names};
+
+/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
+/// report, which has its name, and says there what it has checked.
+pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
 
 /// How bad a finding is; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Call, Command, ConcurrencyCall, History, Internals, MemberIndex, Outcome, Retention,
-    Settings, Time,
+    Blob, Call, Command, History, Internals, MemberIndex, Outcome, Retention, Settings, Time,
 };
 
+use crate::errors::waits;
 use crate::requests::{payloads, puts};
 
 /// The interval of etcd's TCP keepalive probes on connections to its peers.
@@ -42,6 +42,8 @@ pub const OVERLOAD_BYTES: usize = 1 << 20;
 /// How long a watcher that is behind may wait for each batch of its like: 14 rounds of etcd's
 /// `syncWatchersLoop`. It is passed over for longer once in e^14, or a million, times.
 pub const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
+/// A cluster that has recovered answers a small request within this time.
+pub const PATIENCE: Duration = Duration::from_millis(100);
 /// More terms than this after the recovery deadline are an election storm.
 pub const TERMS_MAX: usize = 3;
 
@@ -252,7 +254,7 @@ impl Bounds {
     /// How long a client must wait until its timeout shows that a recovered cluster does not serve.
     pub fn patience(&self, call: &Call) -> Duration {
         match self.work(call) {
-            Some(Duration::ZERO) => Duration::from_millis(100),
+            Some(Duration::ZERO) => PATIENCE,
             work => self.election() * 2 + work.unwrap_or_default(),
         }
     }
@@ -260,13 +262,7 @@ impl Bounds {
     /// What a call takes beyond one raft round.
     fn work(&self, call: &Call) -> Option<Duration> {
         Some(match call {
-            Call::Watch(_) | Call::Foreign { .. } => return None,
-            Call::Concurrency(requested) => match **requested {
-                // A contender waits for as long as another holds the lock or leads.
-                ConcurrencyCall::Lock(_) | ConcurrencyCall::Campaign { .. } => return None,
-                ConcurrencyCall::Observe { .. } => return None,
-                _ => Duration::ZERO,
-            },
+            _ if waits(call) => return None,
             // Compactions run one after another, and sleep after each full batch.
             Call::Compact { physical: true, .. } => {
                 let batches = self.compacted_rows / self.settings.compaction_batch_limit.max(1);
@@ -281,26 +277,7 @@ impl Bounds {
             Call::MoveLeader { .. } | Call::MemberPromote { .. } => self.request_timeout(),
             // Passwords are hashed with bcrypt.
             Call::Authenticate { .. } | Call::Auth(_) => Duration::from_secs(1),
-            Call::Range(_)
-            | Call::Put(_)
-            | Call::DeleteRange(_)
-            | Call::Txn(_)
-            | Call::Compact { physical: false, .. }
-            | Call::LeaseGrant { .. }
-            | Call::LeaseRevoke { .. }
-            | Call::LeaseKeepAlive { .. }
-            | Call::LeaseTimeToLive { .. }
-            | Call::LeaseLeases
-            | Call::MemberAdd { .. }
-            | Call::MemberRemove { .. }
-            | Call::MemberUpdate { .. }
-            | Call::MemberList { .. }
-            | Call::Status
-            | Call::Http { .. }
-            | Call::AlarmList
-            | Call::AlarmRaise(_)
-            | Call::AlarmDisarm(_)
-            | Call::Downgrade { .. } => Duration::ZERO,
+            _ => Duration::ZERO,
         })
     }
 
@@ -333,6 +310,11 @@ impl Bounds {
     /// proposes and commits the revocation.
     pub fn lease_removal(&self) -> Duration {
         Duration::from_secs(3 + self.leases / REVOKE_RATE)
+    }
+
+    /// The longest that a lease exists after a renewal, under a working leader.
+    pub fn lease_life(&self, ttl: Duration) -> Duration {
+        ttl + CLOCK_RESOLUTION + self.lease_extension() + self.lease_removal()
     }
 
     /// How long a working leader may take to compact a revision, and how many newer ones there must

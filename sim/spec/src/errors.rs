@@ -2,8 +2,8 @@
 
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
-use crate::model::{NOT_PRIMARY, Refusal, users};
-use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, revokes_token};
+use crate::model::{Model, NOT_PRIMARY, Refusal, users};
+use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, is_timeout, revokes_token};
 
 /// The client's error if nothing listens at a member's address.
 pub const REFUSED: &str = "connection refused";
@@ -96,6 +96,30 @@ pub fn meaning(call: &Call, text: &str) -> Meaning {
         | Call::MemberPromote { .. }
         | Call::Concurrency(_) => Meaning::Unavailable,
         _ => Meaning::Other,
+    }
+}
+
+/// Whether an error shows that the cluster does not serve, even if what it asserts is true. For
+/// other requests than those about keys and leases, only a timeout shows that.
+pub fn is_unserved(call: &Call, text: &str) -> bool {
+    match Model::covers(call) {
+        true => {
+            meaning(call, text) != Meaning::Assertion
+                || [NO_SPACE, CORRUPT, LEARNER].contains(&text)
+        }
+        false => is_timeout(&Outcome::Fail(text.to_owned())) && !waits(call),
+    }
+}
+
+/// Whether a call stays open by design: a contender waits for as long as another holds the lock or
+/// leads, and a stream until its client closes it.
+pub fn waits(call: &Call) -> bool {
+    use ConcurrencyCall::{Campaign, Lock, Observe};
+    match call {
+        Call::Concurrency(requested) => {
+            matches!(**requested, Lock(_) | Campaign { .. } | Observe { .. })
+        }
+        _ => matches!(call, Call::Watch(_) | Call::Foreign { .. }),
     }
 }
 

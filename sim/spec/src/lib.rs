@@ -9,7 +9,7 @@
 //! | Linearizability: an answer is that of the state at one moment | [`answers`] |
 //! | Durability: a completed request is never undone | the model has no step that forgets one |
 //! | Operation completed: without a response, the outcome is unknown | [`outcomes`] |
-//! | Watches are ordered, unique, reliable and atomic | [`model::Model::changes_in`] |
+//! | Watches are ordered, unique, reliable and atomic | [`model::Model::changes_in`], [`watches`] |
 //! | Leases: keys are deleted when their lease ends | [`model::Lease`] |
 //!
 //! For a state and a request, the model gives the set of allowed answers. That is either one
@@ -30,3 +30,4 @@ pub mod exits;
 pub mod model;
 pub mod outcomes;
 pub mod requests;
+pub mod watches;

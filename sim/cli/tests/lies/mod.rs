@@ -36,7 +36,7 @@ fn measure(context: &Context, seeds: u64) {
     let mut score = Score::default();
     for run in runs.iter().filter(|it| it.expected.is_empty()) {
         assert!(run.verdict.is_green(), "seed {} fails without any lie: {}", run.seed, run.reason);
-        score.add(run, |it| context.registry.judge(it).verdict);
+        score.add(run, |it| detsim::run::judge(&context.registry, it).verdict);
     }
     for (kind, (caught, all)) in &score.kinds {
         println!("{caught:>5} of {all:>4}  {kind}");

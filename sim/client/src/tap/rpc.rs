@@ -10,13 +10,14 @@ use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{self, Ending, Method};
 use detsim_record::{Body, Call, Header, Outcome, Range, Reply, Watch};
+use detsim_spec::errors;
 use detsim_world::AppEvent;
 use prost::DecodeError;
 
 use super::{Open, Recorder};
-use crate::convert;
+use crate::answers::error;
 use crate::watches::TO_ALL;
-use crate::{answers::error, merge_chunk, refused, unanswered};
+use crate::{convert, merge_chunk, refused, unanswered};
 
 #[derive(Debug)]
 pub(super) struct Rpc {
@@ -164,14 +165,14 @@ impl Rpc {
                     let reply = convert::reply(Response::Range(*range)).expect("it is a range");
                     recorder.complete(open, Outcome::Ok(reply));
                 }
-                self.close("the stream ended without an answer", recorder);
+                self.close(errors::STREAM_ENDED, recorder);
             }
-            (Ending::Unprocessed, _) => {
-                self.fail(recorder, |_| unanswered(true, "connection refused"))
-            }
+            (Ending::Unprocessed, _) => self.fail(recorder, |_| unanswered(true, errors::REFUSED)),
             // The error describes the state after the first chunk was sent.
             (Ending::Failed(_, text), Some(_)) => {
-                self.fail(recorder, |_| unanswered(true, &format!("the stream broke off: {text}")));
+                self.fail(recorder, |_| {
+                    unanswered(true, &format!("{}{text}", errors::STREAM_BROKE))
+                });
             }
             (Ending::Failed(code, text), None) => {
                 let error = error(code, text);
@@ -187,7 +188,7 @@ impl Rpc {
 
     /// The connection is gone.
     pub fn lose(self, recorder: &mut Recorder<'_>) {
-        self.fail(recorder, |is_read| unanswered(is_read, "connection lost"));
+        self.fail(recorder, |is_read| unanswered(is_read, errors::CONNECTION_LOST));
     }
 
     fn close(mut self, why: &str, recorder: &mut Recorder<'_>) {

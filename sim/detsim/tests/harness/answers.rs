@@ -22,7 +22,7 @@ pub fn judged(run: &RunRecord, edit: impl Fn(&mut History)) -> [RunRecord; 2] {
     [run.internals.clone(), Internals::default()].map(|internals| {
         let mut run = RunRecord { internals, ..run.clone() };
         edit(&mut run.history);
-        Registry::BUILT_IN.judge(run)
+        detsim::run::judge(&Registry::BUILT_IN, run)
     })
 }
 

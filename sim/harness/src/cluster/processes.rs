@@ -1,12 +1,12 @@
 //! Starts processes, and records each exit with its possible causes.
 
-use detsim_judge::check::{Exemption, exits};
 use detsim_language::ast::{Action, Flag, StartAction};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
 use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
-use detsim_record::{Call, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
+use detsim_record::{Call, Exemption, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
 use detsim_spec::defects::{Defect, Workaround};
+use detsim_spec::exits;
 use detsim_world::{Exit, Launch, WorldError};
 
 use super::active_faults::{ActiveFault, Detail};

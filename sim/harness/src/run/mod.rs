@@ -5,6 +5,7 @@
 //! streams, and the runner reads only the world's clock.
 
 mod actions;
+pub mod activity;
 mod answers;
 mod app_calls;
 mod audit;
@@ -25,7 +26,6 @@ mod targets;
 mod traffic;
 mod watches;
 
-use detsim_judge::check;
 use detsim_language::Script;
 use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultTarget};
@@ -42,7 +42,7 @@ use self::script::quiesce::{await_starts, quiesce, settle};
 use crate::stop::Stop;
 
 pub use answers::hints::HINTS;
-pub use detsim_judge::Check;
+pub use detsim_record::Check;
 pub use detsim_world::options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
 pub use plan::{is_plan, stopped_at};
 pub use registry::{Registry, RegistryError, VOCABULARY};
@@ -76,16 +76,6 @@ pub fn planned_seed(script: &Script) -> Option<u64> {
         Statement::Seed(seed) => Some(*seed),
         _ => None,
     })
-}
-
-/// Runs a script of built-in words in a fresh world that was made for the same seed.
-pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
-    run_with(&Registry::BUILT_IN, setup, world)
-}
-
-/// Like [`run`], for a script that a registry has parsed.
-pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
-    registry.judge(record(registry, setup, world, &mut |world, until| world.advance(until)))
 }
 
 /// Carries a script out, and returns a record that has yet to be judged.
@@ -157,7 +147,7 @@ fn execute(
         if let Stop::Failed = &stop
             && let Statement::Expect(_) | Statement::Operation(_) = step.statement
             && let Some(deviation) = runner.execution.deviations.last()
-            && detsim_judge::is_allowed(&policy::of(script, executed, &runner.options), deviation)
+            && deviation.is_allowed(&policy::of(script, executed, &runner.options))
         {
             interpreter.plan.push(step.statement.clone());
             continue;
@@ -245,7 +235,6 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     if internals.is_inferred {
         internals.flags = crate::cluster::settings::promises(&runner.history);
     }
-    check::attribute_entries(&runner.history, &mut internals);
     internals
 }
 

@@ -1,11 +1,9 @@
 //! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's
 //! own.
 
-use detsim_judge::Check;
-use detsim_judge::check::Checker;
 use detsim_language::value::Entry;
 use detsim_language::{Script, SyntaxError, Vocabulary, parse};
-use detsim_record::{CheckReport, History, Internals, RunRecord};
+use detsim_record::{Check, CheckReport, Checker, History, Internals, RunRecord, nameable_rules};
 use thiserror::Error;
 
 use super::{OPTIONS, ReadLauncher};
@@ -28,7 +26,7 @@ pub const VOCABULARY: Vocabulary = Vocabulary {
     nemeses: nemesis::KINDS,
     options: OPTIONS,
     checkers: &CHECKER_NAMES,
-    rules: || detsim_judge::rules().collect(),
+    rules: || nameable_rules().collect(),
 };
 
 /// Something cannot be registered.
@@ -159,10 +157,9 @@ impl Registry {
         self.checkers.iter().map(|(name, _)| *name)
     }
 
-    /// Judges a record, also with those checkers.
-    #[must_use]
-    pub fn judge(&self, record: RunRecord) -> RunRecord {
-        detsim_judge::judge(record, self.checkers)
+    /// Those checkers with their names.
+    pub fn own_checks(&self) -> &'static [(&'static str, Check)] {
+        self.checkers
     }
 
     /// Runs those checkers alone, on a history that comes without a script.

@@ -205,7 +205,7 @@ fn verdict(
     let (history, internals, checks, source) = match evidence {
         Evidence::Run(mut run) => {
             context.criteria.amend(&mut run.policy);
-            return (context.registry.judge(*run), None);
+            return (detsim::run::judge(&context.registry, *run), None);
         }
         Evidence::Recorded { history, internals, checkers, locations } => {
             let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));

@@ -15,7 +15,6 @@ mod liveness;
 #[cfg(test)]
 mod mutants;
 mod obligations;
-pub mod pending;
 mod report;
 mod safety;
 #[cfg(test)]
@@ -27,17 +26,15 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-pub use detsim_record::Exemption;
 use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
-pub use health::Health;
-pub use liveness::{availability, exits};
-pub use safety::apps::activity;
+pub use detsim_record::{Checker, Exemption, UnknownChecker};
+use detsim_spec::exits;
 pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
 pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
-pub use selection::{Checker, Selection, UnknownChecker};
+pub use selection::Selection;
 pub use support::attribution::attribute_entries;
 pub(crate) use white_box::membership::voters;
 
@@ -55,6 +52,9 @@ use self::support::parts::{self, forced};
 use self::support::progress::Progress;
 use self::support::{generations, limits};
 use self::white_box::{flags, log, membership, raft, replicas, resources};
+use crate::check::health::Health;
+use crate::check::log::check;
+use crate::check::selection::{needs_all_writes, needs_only_keys};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
 /// few findings of each rule, and counts the others.
@@ -134,7 +134,7 @@ fn of_decoded_calls(
     let Some(undecoded) = Undecoded::of(history, internals) else {
         return of_known_calls(history, internals, selection);
     };
-    let is_affected = |it: Checker| undecoded.effective != Time::NEVER && it.needs_all_writes();
+    let is_affected = |it: Checker| undecoded.effective != Time::NEVER && needs_all_writes(it);
     let mut reports = of_known_calls(history, internals, &selection.only(|it| !is_affected(it)));
     if undecoded.effective != Time::NEVER {
         let (history, internals) = parts::before(history, internals, undecoded.effective);
@@ -142,7 +142,7 @@ fn of_decoded_calls(
         sort(&mut reports);
     }
     let named = reports.iter_mut().filter_map(|it| Some((it.checker.parse::<Checker>().ok()?, it)));
-    for (checker, report) in named.filter(|it| it.0.needs_all_writes()).take(1) {
+    for (checker, report) in named.filter(|it| needs_all_writes(it.0)).take(1) {
         report.append(unknown(checker, Unknown::UndecodedCalls, &undecoded.what));
     }
     reports
@@ -274,7 +274,7 @@ impl Cluster {
                 (Some(external), _) if checker == Checker::Recovery => {
                     Some(recovery::report_external(external, &subject.health))
                 }
-                (Some(_), _) if !checker.needs_only_keys() => {
+                (Some(_), _) if !needs_only_keys(checker) => {
                     let mut report = Report::new(checker);
                     report.not_checked(EXTERNAL);
                     Some(report.finish())
@@ -284,7 +284,7 @@ impl Cluster {
                     Unknown::RevisionGap,
                     &format!("the answers about keys, because {gap}"),
                 )),
-                (_, Some(why)) if checker.needs_all_writes() => {
+                (_, Some(why)) if needs_all_writes(checker) => {
                     let what = format!(
                         "the answers of a restored cluster: its snapshot's content is not in the \
                          record, and {why}"

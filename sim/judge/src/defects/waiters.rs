@@ -4,15 +4,14 @@
 use std::cmp::Reverse;
 
 use detsim_record::{ConcurrencyCall, Operation};
+use detsim_spec::errors::{bare, error_of, login_of, may_lack_token, waits};
+use detsim_spec::outcomes::INVALID_TOKEN;
 
 use super::evidence::Case;
 use crate::check::support::concurrency::requested;
-use detsim_spec::errors::{bare, error_of, login_of, may_lack_token};
-use detsim_spec::outcomes::INVALID_TOKEN;
 
-fn waits(operation: &Operation) -> bool {
-    use ConcurrencyCall::{Campaign, Lock, Observe};
-    matches!(requested(operation), Some(Lock(_) | Campaign { .. } | Observe { .. }))
+fn is_waiter(operation: &Operation) -> bool {
+    requested(operation).is_some() && waits(&operation.call)
 }
 
 impl Case<'_> {
@@ -21,10 +20,11 @@ impl Case<'_> {
     pub fn waited_beside_an_invalid_token(&self) -> bool {
         let history = &self.run.history;
         let is_refused =
-            |it: &&Operation| waits(it) && error_of(it).map(bare) == Some(INVALID_TOKEN);
+            |it: &&Operation| is_waiter(it) && error_of(it).map(bare) == Some(INVALID_TOKEN);
         let Some(refused) = self.cited().find(is_refused) else { return false };
-        let mut others =
-            Vec::from_iter(self.earlier().filter(|it| it.member == refused.member && waits(it)));
+        let mut others = Vec::from_iter(
+            self.earlier().filter(|it| it.member == refused.member && is_waiter(it)),
+        );
         others.sort_by_key(|it| Reverse(it.completed));
         let mut since = refused.invoked;
         let mut unbroken = others.into_iter().take_while(|it| {

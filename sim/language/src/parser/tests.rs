@@ -34,7 +34,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
         meaning: "",
     }],
     checkers: &["linearizability", "watch"],
-    rules: || detsim_judge::rules().collect(),
+    rules: || detsim_record::nameable_rules().collect(),
 };
 
 /// Asserts that `text` prints as `canonical`, and that `canonical` round-trips.

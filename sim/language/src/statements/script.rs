@@ -2,6 +2,7 @@
 //! Actions, requests and expectations have their own tables, to which this table refers.
 
 use detsim_kernel::seed::RandomSource;
+use detsim_record::former_names;
 
 use super::actions::{ACTION, END};
 use super::answers::{OF_STATUS, OF_TOOL};

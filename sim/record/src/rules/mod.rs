@@ -1,6 +1,7 @@
 //! The rules that a run can violate, and the exemptions that can waive them. Each is one entry of a
 //! table. Checkers, diagnoses, `detsim list` and the reference read those entries.
 
+mod checkers;
 mod exemptions;
 mod renamed;
 mod table;
@@ -8,6 +9,7 @@ mod unknown;
 
 use std::fmt;
 
+pub use self::checkers::{Checker, UnknownChecker, nameable_rules};
 pub use self::exemptions::{Definition, Exemption, Waiver};
 pub use self::renamed::{current_name, former_names};
 use self::table::ENTRIES;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{MemberIndex, OpId, Time, current_name};
+use crate::{Activity, Finding, MemberIndex, OpId, Rule, Time, current_name};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,4 +140,37 @@ pub enum Observed {
     ApplicationFailed,
     /// Such a test had not returned when the script ended.
     ApplicationUnfinished,
+}
+
+impl Deviation {
+    /// The finding that it amounts to.
+    pub fn finding(&self) -> Finding {
+        let Deviation { at, event, what, operations, .. } = self;
+        let (rule, members) = match event {
+            Observed::Unmet(kind) => {
+                (Rule::named("expect", kind).expect("each kind has a rule"), Vec::new())
+            }
+            Observed::NoRecovery(survivors) => (Rule::Stuck, survivors.clone()),
+            Observed::StillRunning(member) => (Rule::DoesNotStop, vec![*member]),
+            Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![*member]),
+            Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![*member]),
+            Observed::NotResumed(activity) => {
+                let rule = match activity {
+                    Activity::Registered => Rule::NotRegistered,
+                    Activity::Renewing => Rule::NotRenewing,
+                    Activity::Watching => Rule::NotWatching,
+                    Activity::Calling | Activity::Writing => Rule::NotCalling,
+                };
+                (rule, self.apps.clone())
+            }
+            Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
+            Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
+        };
+        Finding { operations: operations.clone(), members, ..Finding::of(rule, what.clone(), *at) }
+    }
+
+    /// Whether the script has an `allow finding` for it, so that the runner can go on.
+    pub fn is_allowed(&self, policy: &Policy) -> bool {
+        policy.allowed.iter().any(|name| self.finding().is_named(name))
+    }
 }

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use detsim_judge::check::Exemption;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::{Action, Expect, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Parameter, Settings, Value, ValueType, assignments};
 use detsim_language::{Script, Vocabulary, statement_needs};
-use detsim_record::Policy;
+use detsim_record::{Exemption, Policy};
 
 /// The name of the workload that exists only to be measured.
 pub const KV: &str = "kv";

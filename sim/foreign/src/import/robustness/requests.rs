@@ -9,7 +9,7 @@ use detsim_record::{
 };
 
 use super::schema::{self, Condition, Found, Pair, Request, Response, TxnOperation, ValueOrHash};
-use detsim_judge::check::ENDLESS_TTL_S;
+use detsim_spec::deadlines::ENDLESS_TTL_S;
 use detsim_spec::model::Refusal;
 
 /// Values of at least this length are recorded as hashes.

@@ -8,7 +8,7 @@ use detsim_record::{Blob, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage
 
 use super::requests::{key_value, value};
 use super::schema::{self, WatchRequest};
-use detsim_judge::check::CREATED_EARLIER;
+use detsim_spec::answers::CREATED_EARLIER;
 
 /// A watch with its messages, of which there is at least one.
 pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);

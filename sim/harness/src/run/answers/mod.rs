@@ -7,7 +7,7 @@ mod metrics;
 use detsim_language::ast::{Answer, Operation, Request, WatchEnd};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, TxnOpReply,
-    TxnReply,
+    TxnReply, words,
 };
 use detsim_world::{Detail, RawResponse};
 

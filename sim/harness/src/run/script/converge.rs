@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_judge::check::{Health, is_no_space_error};
 use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::value::show_duration;
 use detsim_record::{
-    Blob, Body, Call, FaultKind, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod,
-    Range, Reply, Time,
+    Blob, Body, Call, Facts, FaultKind, MemberIndex, Observed, Outcome, PerMember, Processes, Put,
+    QuietPeriod, Range, Reply, Time,
 };
+use detsim_spec::outcomes::is_no_space_error;
 
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
@@ -275,13 +275,13 @@ pub fn survivors_of(
     }
     let is_voter = |member: &MemberIndex| runner.cluster[*member].is_voter();
     let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
-    let health = Health::of(&runner.history, None, &[]);
+    let facts = runner.history.facts();
     let now = runner.world.now();
     let fine = |member: &MemberIndex| {
-        health.is_unimpaired(*member, now) && runner.cluster[*member].disk.is_intact()
+        !is_impaired(facts, *member, now) && runner.cluster[*member].disk.is_intact()
     };
     let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
-    let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
+    let talking = largest_connected(&fine, |one, other| !is_cut(facts, one, other, now));
     // A restored cluster also counts on founders that never entered it, or went to another.
     let generation =
         cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
@@ -465,6 +465,29 @@ fn applying(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
         runner.cluster.is_awake(*member) && runner.cluster[*member].is_in_configuration()
     };
     cluster.iter().copied().filter(must).collect()
+}
+
+/// Whether a member does not run, is stopping, or has a fault that slows it down.
+fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
+    use FaultKind::{Disk, Hang, Pause, Processor, Stall};
+    let Processes { shutdowns, downtimes, .. } = &facts.processes;
+    let mut faults = facts.faults.lasting.iter().filter(|it| it.is_active(now)).map(|it| &it.fault);
+    facts.processes.starts(member).next().is_none()
+        || downtimes.iter().any(|it| it.host == member && now < it.to)
+        || shutdowns.iter().any(|it| it.host == member && now < it.to)
+        || faults.any(|fault| {
+            let slows = matches!(fault.kind, Pause | Processor | Stall | Hang | Disk)
+                || fault.rate_ppm.is_some();
+            slows && fault.members.contains(&member)
+        })
+}
+
+/// Whether the link between two members is cut in either direction.
+fn is_cut(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
+    let cuts =
+        facts.faults.of_kind(FaultKind::Cut).chain(facts.faults.of_kind(FaultKind::Certificate));
+    let mut links = cuts.filter(|it| it.is_active(now)).flat_map(|it| &it.fault.links);
+    links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
 }
 
 /// The largest fully connected subset, built greedily from each member.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use detsim_judge::check::availability::unexplained_failure;
 use detsim_language::ast::{Expect, Target};
 use detsim_language::value::show_duration;
 use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply};
@@ -12,6 +11,7 @@ use super::resumption::expect_resumption;
 use crate::cluster::launch::expand;
 use crate::cluster::member::Member;
 use crate::run::runner::Runner;
+use crate::run::script::availability::unexplained_failure;
 use crate::stop::Stop;
 
 /// The default of `within=`.

@@ -3,12 +3,14 @@
 
 pub mod apps;
 
+mod availability;
 mod budgets;
 pub mod converge;
 mod expectations;
 mod hosts;
 mod offline;
-pub mod quiesce;
+pub mod pending;
+pub(super) mod quiesce;
 mod restores;
 mod resumption;
 mod scripted;

@@ -6,17 +6,19 @@
 
 use std::time::Duration;
 
-use detsim_judge::check::{Checker, bounds, is_no_space_error, pending};
 use detsim_language::fault::{DiskModel, LinkQuality};
 use detsim_record::{
-    Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, PerMember, Policy,
-    QuietPeriod, Reply, Time, Wait,
+    Alarm, Awaited, Body, Call, Checker, MemberIndex, Observed, Operation, Outcome, PerMember,
+    Policy, QuietPeriod, Reply, Time, Wait,
 };
+use detsim_spec::deadlines;
+use detsim_spec::outcomes::is_no_space_error;
 
 use super::apps::stop_apps;
 use super::converge::{is_denial, is_level, probe_read, probe_timeout, survivors_of};
 use crate::cluster::hardware;
 use crate::run::runner::Runner;
+use crate::run::script::pending;
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
 
@@ -274,8 +276,7 @@ pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
     // A restart may have outlasted the last request.
     let from = from.max(runner.history.healed.unwrap_or_default());
     let due = from.after(recovery_bound(runner));
-    while runner.world.now() <= due
-        && pending::has_lagging_watch(&runner.history, &survivors, from, runner.world.now())
+    while runner.world.now() <= due && pending::has_lagging_watch(&runner.history, &survivors, from)
     {
         runner.pass(POLL)?;
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_judge::check::activity::shown;
+use crate::run::activity::shown;
 use detsim_language::ast::Extent;
 use detsim_language::flags::OWN_NAME;
 use detsim_language::value::show_duration;

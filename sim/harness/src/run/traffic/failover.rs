@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use detsim_record::{Call, MemberIndex, Outcome, Time};
+use detsim_spec::errors;
 use litemap::LiteMap;
 
 /// How long a client waits before it reconnects: gRPC's first backoff.
@@ -15,8 +16,8 @@ const RECONNECT: Duration = Duration::from_secs(1);
 pub const RETRY: Duration = Duration::from_millis(250);
 
 /// How the simulated client says that a request was never sent.
-const UNSENT: [&str; 2] = ["connection refused", "waiting for connections to become ready"];
-const LOST: &str = "connection lost";
+const UNSENT: [&str; 2] = [errors::REFUSED, errors::UNCONNECTED];
+const LOST: &str = errors::CONNECTION_LOST;
 /// The errors of a read that have the code `Unavailable`.
 const UNAVAILABLE: [&str; 4] =
     ["no leader", "leader changed", "request timed out", "server stopped"];

@@ -94,19 +94,6 @@ impl<'a> Health<'a> {
         health
     }
 
-    /// Whether no fault impairs the member at this time, whatever the effects of earlier ones.
-    pub fn is_unimpaired(&self, member: MemberIndex, at: Time) -> bool {
-        let is_own = |it: &&Window| it.scope == Scope::Member(member) && it.impairs();
-        !self.windows.iter().filter(is_own).any(|window| window.has_cause_at(at))
-    }
-
-    /// Whether no link between the two members is cut at this time.
-    pub fn are_connected(&self, one: MemberIndex, other: MemberIndex, at: Time) -> bool {
-        let link = Scope::link(Some(one), Some(other));
-        let is_cut = |it: &&Window| it.scope == link && it.exemption == Exemption::Partition;
-        !self.windows.iter().filter(is_cut).any(|window| window.has_cause_at(at))
-    }
-
     /// The exemption for a cause that happened at this time, unless the run does without it.
     pub(super) fn grant(&self, exemption: Exemption, since: Time) -> Option<Waiver> {
         (!self.withheld.contains(&exemption)).then_some(exemption.since(since))

@@ -32,8 +32,6 @@ pub struct Window {
     pub exemption: Exemption,
     pub scope: Scope,
     pub from: Time,
-    /// When the cause ended.
-    ended: Time,
     /// When its effects are over.
     pub until: Time,
     /// The operator's request that is the cause, if it is one.
@@ -42,17 +40,12 @@ pub struct Window {
 
 impl Window {
     pub(super) fn new(exemption: Exemption, scope: Scope, from: Time, until: Time) -> Window {
-        Window { exemption, scope, from, ended: until, until, operation: None }
+        Window { exemption, scope, from, until, operation: None }
     }
 
     /// The exemption, with its cause.
     pub fn waiver(&self) -> Waiver {
         self.exemption.since(self.from)
-    }
-
-    /// Whether the cause is active at this time.
-    pub fn has_cause_at(&self, at: Time) -> bool {
-        (self.from..self.ended).contains(&at)
     }
 
     /// Whether it keeps requests within its scope from being answered.
@@ -145,7 +138,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
         };
         let members = fault.members.iter().map(|member| Scope::Member(*member));
         let links = fault.links.iter().map(|(one, other)| Scope::link(*one, *other));
-        let window = |scope| Window { ended: to, ..Window::new(exemption, scope, from, until) };
+        let window = |scope| Window::new(exemption, scope, from, until);
         windows.extend(members.chain(links).map(window));
     }
 }
@@ -153,10 +146,10 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
 fn instantaneous(history: &History, windows: &mut Vec<Window>) {
     let facts = history.facts();
     let mut add = |exemption, (one, other), at: Time, lingers: Duration| {
-        let window = Window::new(exemption, Scope::link(one, other), at, at);
-        windows.push(Window { until: at.after(lingers), ..window });
+        windows.push(Window::new(exemption, Scope::link(one, other), at, at.after(lingers)));
     };
-    for &(at, member) in facts.processes.power_losses.iter().chain(&history.tcp_timeouts) {
+    for (at, member) in facts.unnoticed_disconnections().chain(history.tcp_timeouts.iter().copied())
+    {
         add(Exemption::DeadConnection, (None, Some(member)), at, Duration::ZERO);
     }
     for &InstantFault { ref fault, at } in &facts.faults.instant {
@@ -167,9 +160,6 @@ fn instantaneous(history: &History, windows: &mut Vec<Window>) {
                 }
                 (FaultKind::HalfOpen, (Some(_), Some(_))) => {
                     add(Exemption::ConnectionLoss, link, at, REDIAL);
-                }
-                (FaultKind::HalfOpen, (None, Some(_))) => {
-                    add(Exemption::DeadConnection, link, at, Duration::ZERO);
                 }
                 // A client that sees its connection close ends its requests, and dials again.
                 _ => {}

@@ -95,6 +95,18 @@ impl Facts {
         facts
     }
 
+    /// When a member lost its clients' connections without telling them: with its power, or because
+    /// a fault made them half-open.
+    pub fn unnoticed_disconnections(&self) -> impl Iterator<Item = (Time, MemberIndex)> {
+        let half_open =
+            self.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
+        let of_clients = half_open.flat_map(|instant| {
+            let links = instant.fault.links.iter().filter(|(from, _)| from.is_none());
+            links.filter_map(|(_, member)| Some((instant.at, (*member)?)))
+        });
+        self.processes.power_losses.iter().copied().chain(of_clients)
+    }
+
     /// Every time at which a fault began, changed or ended, a process ended, or a host got other
     /// data, in no order. An ordinary start is none of these, even from an empty disk.
     pub fn disturbances(&self) -> impl Iterator<Item = Time> {

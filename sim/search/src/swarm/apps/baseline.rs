@@ -6,8 +6,8 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use detsim_harness::run::activity::shown;
 use detsim_harness::run::nemesis::kind_of_call;
-use detsim_judge::check::activity::shown;
 use detsim_language::Script;
 use detsim_language::flags::OWN_NAME;
 use detsim_record::{Activity, App, Call, History, RunRecord, Time, words};

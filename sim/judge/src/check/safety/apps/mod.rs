@@ -4,7 +4,6 @@
 //! An application holds a resource from its "acquire" line until its "release" line or its exit. If
 //! the times of these lines are inexact, only a definite overlap is a violation.
 
-pub mod activity;
 mod leases;
 mod served;
 pub(in crate::check) mod situations;

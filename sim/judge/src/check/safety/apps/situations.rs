@@ -8,10 +8,11 @@ use detsim_record::{
     App, Call, FaultKind, History, Internals, LastingFault, MemberIndex, Operation, Outcome,
     Situation, Time,
 };
-
-use super::watches::{end_of_process, watches_of};
 use detsim_spec::errors::error_of;
 use detsim_spec::outcomes::INVALID_TOKEN;
+use detsim_spec::watches::watches_of;
+
+use super::watches::end_of_process;
 
 /// A member is stale if it lacks a revision that a client has known for this long.
 const STALE_AFTER: Duration = Duration::from_secs(1);

@@ -5,71 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_record::{App, Call, History, OpId, Operation, Rule, Time, Watch, Watched, words};
-
-use crate::check::report::{Evidence, Report};
 use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{Step, taken};
+use detsim_spec::watches::{AppWatch, watches_of};
+
+use crate::check::report::{Evidence, Report};
 
 /// An application may take this long to repeat a read that has failed.
 const RETRY: Duration = Duration::from_secs(5);
-
-/// A watch of an application that its member has created.
-pub(super) struct AppWatch<'a> {
-    pub operation: &'a Operation,
-    pub request: &'a Watch,
-    pub messages: Vec<&'a Watched>,
-    pub created: Time,
-    /// The first revision that it covers.
-    first: i64,
-}
-
-impl AppWatch<'_> {
-    fn span(&self) -> Span<'_> {
-        Span::new(&self.request.key, &self.request.range_end)
-    }
-
-    /// The revision up to which it has delivered everything.
-    fn position(&self) -> i64 {
-        let reached = self.messages.iter().map(|it| &it.message).filter_map(|it| {
-            it.events.last().map(|last| last.kv.mod_revision).or(it.progress.then_some(it.revision))
-        });
-        reached.fold(self.first - 1, i64::max)
-    }
-
-    pub fn is_compacted(&self) -> bool {
-        self.messages.iter().any(|it| it.message.compact_revision > 0)
-    }
-
-    /// Whether its member or a fault may have ended it. Otherwise the application had no more use
-    /// for it.
-    pub fn is_broken(&self, history: &History) -> bool {
-        let (facts, Operation { invoked, completed, member, .. }) =
-            (history.facts(), self.operation);
-        let is_lost = self.operation.reply().is_none()
-            && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
-                || facts.faults.instant.iter().any(|it| it.at == *completed)
-                || facts.processes.is_down(*member, *invoked, *completed));
-        let is_given_up = facts.faults.lasting.iter().any(|it| it.is_active(*completed));
-        is_lost || is_given_up || self.messages.iter().any(|it| it.message.canceled)
-    }
-}
-
-/// An application's watches, in the order of their requests.
-pub(super) fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
-    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
-    history.watched.iter().for_each(|it| messages.entry(it.op).or_default().push(it));
-    let watches = history.calls_of(app).filter_map(|operation| {
-        let Call::Watch(request) = &operation.call else { return None };
-        let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
-        let first = if request.start_revision > 0 {
-            request.start_revision
-        } else {
-            messages[0].message.revision + 1
-        };
-        Some(AppWatch { operation, request, created: messages[0].at, first, messages })
-    });
-    watches.collect()
-}
 
 /// When the process ended that made a call.
 pub(super) fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {

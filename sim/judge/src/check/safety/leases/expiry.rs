@@ -11,36 +11,6 @@ use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
 use detsim_spec::describe;
 
-/// A run waits for the leases whose TTL ends within this time.
-const AWAITED: Duration = Duration::from_secs(5);
-
-/// The IDs of the leases that a run should wait for at its end, and a time after which any of them
-/// that still exists is late.
-pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
-    let mut lives = life::lives(history);
-    lives.retain(|life| is_awaited(life, history, now));
-    let Some(longest) = lives.iter().max_by_key(|life| life.ttl) else {
-        return (BTreeSet::new(), now);
-    };
-    let bounds = Bounds::of(history, None);
-    let settled = now.after(history.recovery_within(now).max(bounds.request_timeout()));
-    (lives.iter().map(|life| life.id).collect(), settled.after(lasts(longest, &bounds)))
-}
-
-/// Whether nobody has seen a lease end, and it is about to. A new leader may have renewed it when
-/// the faults ended.
-fn is_awaited(life: &Life<'_>, history: &History, now: Time) -> bool {
-    let renewed = life.renewals.iter().map(|it| it.completed).chain(history.healed).max();
-    life.until == Time::NEVER
-        && !life.ends.iter().any(|end| end.is_definite)
-        && renewed.is_some_and(|at| at.after(life.ttl) <= now.after(AWAITED))
-}
-
-/// The longest that a lease exists after a renewal under a working leader.
-fn lasts(life: &Life<'_>, bounds: &Bounds) -> Duration {
-    life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal()
-}
-
 /// The last list of leases that the runner got while it waited for them, and when it began to wait.
 fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
     let wait = history.waits.iter().rfind(|it| it.what == Awaited::Expiry)?;
@@ -63,7 +33,11 @@ pub(super) fn check(
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
     let sign = LeaseObservation { operation, what: "lists it", is_of_key: false };
-    for life in lives.iter().filter(|life| is_awaited(life, history, from)) {
+    for life in lives.iter().filter(|life| {
+        life.until == Time::NEVER
+            && life.renewals[0].completed <= from
+            && life.ends.iter().all(|end| !end.is_definite)
+    }) {
         match listed.contains(&life.id) {
             true => check_sign(life, &sign, health, report),
             false => report.count(&[Rule::ExpiredLate], 1),
@@ -80,7 +54,7 @@ fn check_sign(
 ) {
     let Operation { member, invoked: requested, completed, .. } = *sign.operation;
     let (renewed, lasts) =
-        (life.last_renewal_before(sign.operation, health), lasts(life, &health.bounds));
+        (life.last_renewal_before(sign.operation, health), health.bounds.lease_life(life.ttl));
     if requested <= renewed.after(lasts) {
         return report.count(&[Rule::ExpiredLate], 1);
     }
@@ -119,5 +93,7 @@ pub(super) fn longest_remaining(
     let renewed =
         Some(life.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
     let excuse = health.excuse(answer.member, Needs::Quorum, (renewed, answer.completed));
-    excuse.is_none().then(|| renewed.after(lasts(life, &health.bounds)).since(answer.invoked))
+    excuse
+        .is_none()
+        .then(|| renewed.after(health.bounds.lease_life(life.ttl)).since(answer.invoked))
 }

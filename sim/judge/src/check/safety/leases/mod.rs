@@ -30,13 +30,13 @@ use detsim_spec::outcomes::{Completion, completion, is_one_cluster};
 use detsim_spec::requests::puts;
 
 use self::clocks::Clocks;
-pub use self::expiry::abandoned_leases;
 use self::life::{End, Life};
 use self::terms::Terms;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
+use crate::check::support::writes::Writes;
 use crate::check::{Checker, obligations};
 
 /// Checks every lease.

@@ -11,8 +11,7 @@ use detsim_record::{
 use detsim_spec::answers::is_consistent_with;
 use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{puts, ranges, taken};
-
-use crate::check::safety::watch::delivered_up_to;
+use detsim_spec::watches::delivered_up_to;
 
 /// Observed changes, by revision and key. `None` is a delete.
 #[derive(Clone, Debug, Default)]

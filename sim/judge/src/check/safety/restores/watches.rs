@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Rule, Watch, WatchMessage};
+use detsim_spec::describe;
+use detsim_spec::model::Span;
+use detsim_spec::watches::{delivered_up_to, position, responses};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::restores::Timeline;
-use crate::check::safety::watch::delivered_up_to;
 use crate::check::support::generations::{Owners, begun_at};
-use detsim_spec::describe;
-use detsim_spec::model::Span;
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
@@ -27,10 +27,7 @@ pub(super) fn check(
     timelines: &[Option<&Timeline>],
     report: &mut Report,
 ) {
-    let mut received: BTreeMap<OpId, Vec<&WatchMessage>> = BTreeMap::new();
-    for watched in &history.watched {
-        received.entry(watched.op).or_default().push(&watched.message);
-    }
+    let received = responses(history);
     let mut cursors: BTreeMap<(ClientId, &Blob, &Blob), Cursor<'_>> = BTreeMap::new();
     let mut carried = 0;
     let mut refused = 0;
@@ -48,12 +45,12 @@ pub(super) fn check(
         };
         let generation = owners.generation(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
-        let before = cursors.insert(who, cursor(reached(watch, messages)));
+        let before = cursors.insert(who, cursor(position(watch, messages)));
         let before =
             before.filter(|it| it.generation < generation && watch.start_revision == it.known + 1);
         let Some((before, begun)) = before.zip(begun_at(history, generation)) else { continue };
         carried += 1;
-        if messages.iter().any(|message| message.compact_revision > 0) {
+        if messages.iter().any(|it| it.message.compact_revision > 0) {
             refused += 1;
             continue;
         }
@@ -65,8 +62,8 @@ pub(super) fn check(
             .iter()
             .any(|it| timelines[*it].is_some_and(has_changes));
         let is_compacted = before.known < begun && history.restored[generation - 1].bumped > 0;
-        let is_served = messages.iter().any(|message| delivered_up_to(message).is_some());
-        let revision = messages[0].revision;
+        let is_served = messages.iter().any(|it| delivered_up_to(&it.message).is_some());
+        let revision = messages[0].message.revision;
         let (rule, though) = if begun.max(revision) < before.known {
             (Rule::WatchAheadOfCluster, format!("it is only at revision {revision}"))
         } else if differs {
@@ -86,15 +83,4 @@ pub(super) fn check(
     let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
     report.checked(&rules, carried, "watches that resumed in a restored cluster");
     report.note(refused, "resumed watches that the restored cluster refused");
-}
-
-/// The revision up to which a watch has delivered all events.
-fn reached(watch: &Watch, messages: &[&WatchMessage]) -> i64 {
-    let mut known = watch.start_revision - 1;
-    for message in messages {
-        let from_now = || message.created && watch.start_revision == 0;
-        let reported = delivered_up_to(message).or_else(|| from_now().then_some(message.revision));
-        known = known.max(reported.unwrap_or(known));
-    }
-    known
 }

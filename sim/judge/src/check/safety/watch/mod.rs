@@ -20,19 +20,19 @@ use detsim_record::{
     Call, CheckReport, History, Internals, OpId, Operation, Rule, Unknown, Waiver, Watch,
     WatchMessage, Watched,
 };
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::model::Change;
+use detsim_spec::watches::responses;
 
 pub(in crate::check) use self::delivery::{Deliveries, Due};
 use self::require_leader::Leaders;
 use self::silence::Silences;
 use self::state::WatchState;
 use super::linearizability::Timeline;
-use crate::check::Checker;
 use crate::check::health::Health;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::describe;
-use detsim_spec::model::Change;
+use crate::check::{Checker, obligations};
 
 /// Checks every watch.
 pub(in crate::check) fn check(
@@ -46,7 +46,7 @@ pub(in crate::check) fn check(
     if watches.is_empty() {
         return report.finish();
     }
-    let messages = by_watch(history);
+    let messages = responses(history);
     let (mut events, mut ended, mut silent, mut is_event_owed) = (0, 0, Vec::new(), false);
     let deliveries = Deliveries::of(history, health);
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
@@ -129,15 +129,6 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
     })
 }
 
-/// The revision up to which a message shows all events delivered, if any. The last revision of a
-/// fragment may be incomplete.
-pub(in crate::check) fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
-    match message.events.last() {
-        Some(event) => Some(event.kv.mod_revision - i64::from(message.fragment)),
-        None => message.progress.then_some(message.revision),
-    }
-}
-
 /// Reports an acknowledged change that was not delivered in time.
 fn undelivered(
     history: &History,
@@ -209,12 +200,4 @@ fn report_external(
     {
         report.unknown(Unknown::NoAnswers, "the watches: none of them got an event");
     }
-}
-
-fn by_watch(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
-    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
-    for watched in &history.watched {
-        messages.entry(watched.op).or_default().push(watched);
-    }
-    messages
 }

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Call, Command, Committed, Internals, MemberIndex, Outcome, RaftRole, Rule, Time, WalSync,
+    Call, Command, Committed, Facts, Internals, MemberIndex, Outcome, RaftRole, Rule, Time, WalSync,
 };
+use detsim_spec::describe;
 
 use super::Raft;
 use crate::check::report::Evidence;
-use detsim_spec::describe;
 
 /// By member: ascending values, each with the time at which it first had one as high on disk.
 type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{
     Blob, Call, Event, History, MemberIndex, Operation, Rule, Time, Watch, Watched,
 };
+use detsim_spec::model::Span;
+use detsim_spec::watches::{delivered_up_to, responses};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
 use crate::check::report::Report;
-use crate::check::safety::watch::delivered_up_to;
-use detsim_spec::model::Span;
 
 /// A watch with its messages.
 pub(super) struct Received<'a> {
@@ -21,8 +21,7 @@ pub(super) struct Received<'a> {
 
 /// The watches among some calls.
 pub(super) fn of<'a>(all: &'a History, calls: &[&'a Operation]) -> Vec<Received<'a>> {
-    let mut messages: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    all.watched.iter().for_each(|it| messages.entry(it.op).or_default().push(it));
+    let mut messages = responses(all);
     let watches = calls.iter().filter_map(|call| match &call.call {
         Call::Watch(watch) => Some(Received { call, watch, messages: messages.remove(&call.id)? }),
         _ => None,

@@ -5,9 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::{Activity, App, Blob, Body, Call, FaultKind, History, Operation, Time};
-
-use super::watches::{AppWatch, watches_of};
 use detsim_spec::requests::{Step, taken};
+use detsim_spec::watches::{AppWatch, watches_of};
 
 /// etcd creates a watch on a compacted revision, and cancels it well within this time.
 const CANCELLED_WITHIN: Duration = Duration::from_millis(500);

@@ -38,7 +38,6 @@ mod tests {
     use detsim_record::{FaultEvent, MemberIndex};
 
     use super::*;
-    use crate::check::script::{Script, found_one, get};
 
     /// A read fails between two that succeed; the last is in a term that is `terms` later.
     fn outage(terms: u64, restart: Option<(u64, usize)>) -> Option<String> {

@@ -1,0 +1,137 @@
+//! Tells the runner whether to keep waiting before it ends a run, for example because a watch still
+//! lags. The runner waits until nothing is pending, or until a deadline passes.
+//!
+//! These functions know no excuses, and report nothing. If one is wrong, the run only lasts longer,
+//! or ends before the judge can check a deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detsim_record::{Blob, Call, History, MemberIndex, Operation, Reply, Time};
+use detsim_spec::deadlines::{Bounds, PATIENCE};
+use detsim_spec::errors::{error_of, is_unserved};
+use detsim_spec::model::{Refusal, Span};
+use detsim_spec::outcomes::{Completion, completion, is_client_timeout};
+use detsim_spec::requests::{Step, leases_of, taken};
+use detsim_spec::watches::{position, responses, stream_of};
+
+/// A run waits for the leases whose TTL ends within this time.
+const EXPIRY_AWAITED: Duration = Duration::from_secs(5);
+
+/// Whether a survivor has failed to serve a request about keys or leases from `since` on.
+pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
+    let recent = history.operations.iter().rev().take_while(|it| it.invoked >= since);
+    let mut own =
+        recent.filter(|it| survivors.contains(&it.member) && history.app_of(it.client).is_none());
+    own.any(|operation| {
+        let is_impatient = operation.outcome.as_ref().is_some_and(is_client_timeout)
+            && operation.completed.since(operation.invoked) < PATIENCE;
+        error_of(operation).is_some_and(|text| is_unserved(&operation.call, text)) && !is_impatient
+    })
+}
+
+/// Whether an open watch on a survivor lacks an acknowledged change, or an answer to the progress
+/// requests that it has sent `since`.
+pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
+    // By key and whether it was a deletion, the revision of the last such change.
+    let mut newest: BTreeMap<(&Blob, bool), i64> = BTreeMap::new();
+    let mut acknowledged = 1;
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        if operation.completed <= since {
+            acknowledged = reply.header.revision.max(acknowledged);
+        }
+        for change in changes(operation, reply) {
+            let last = newest.entry(change).or_default();
+            *last = reply.header.revision.max(*last);
+        }
+    }
+    let received = responses(history);
+    let mut open = history
+        .own_operations()
+        .filter(|it| it.outcome.is_none() && survivors.contains(&it.member));
+    open.any(|operation| {
+        let (Call::Watch(watch), Some(received)) = (&operation.call, received.get(&operation.id))
+        else {
+            return false;
+        };
+        let span = Span::new(&watch.key, &watch.range_end);
+        let reached = position(watch, received);
+        let lacks_change = newest.iter().any(|(&(key, is_delete), &revision)| {
+            let is_filtered = if is_delete { watch.no_delete } else { watch.no_put };
+            reached < revision && !is_filtered && span.holds(key)
+        });
+        let awaits_progress = (1..=history.settings.recovery_within_ms / 2)
+            .contains(&watch.request_progress_ms)
+            && received.iter().all(|it| it.at < since)
+            && stream_of(history, operation).all(|it| it.start_revision <= acknowledged);
+        (lacks_change || awaits_progress)
+            && stream_of(history, operation).all(|it| it.drain_bytes_per_s == 0)
+            && !may_be_disconnected(history, operation)
+    })
+}
+
+/// Whether a watch's connection may be gone without its client's knowledge.
+fn may_be_disconnected(history: &History, watch: &Operation) -> bool {
+    let mut losses =
+        history.facts().unnoticed_disconnections().chain(history.tcp_timeouts.iter().copied());
+    losses.any(|(at, member)| member == watch.member && watch.invoked <= at)
+}
+
+/// The keys that a reply shows to be changed, and whether each was deleted.
+fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<(&'a Blob, bool)> {
+    let mut all = Vec::new();
+    for step in taken(&operation.call, reply).steps {
+        match step {
+            Step::Put { put, .. } => all.push((&put.key, false)),
+            Step::Delete { delete, deleted: 1.., prev_kvs } => {
+                all.extend(delete.range_end.is_empty().then_some((&delete.key, true)));
+                all.extend(prev_kvs.iter().map(|it| (&it.key, true)));
+            }
+            Step::Delete { .. } | Step::Range { .. } => {}
+        }
+    }
+    all
+}
+
+/// The IDs of the leases that are about to expire, and a time after which any of them that still
+/// exists is late.
+pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
+    let mut renewed = BTreeMap::new();
+    for operation in &history.operations {
+        let is_gone = completion(operation) == Completion::Refused(Refusal::LeaseNotFound);
+        match (&operation.call, operation.renewal()) {
+            (_, Some((id, ttl))) => drop(renewed.insert(id, (operation.completed, ttl))),
+            (Call::LeaseRevoke { id } | Call::LeaseKeepAlive { id }, _)
+                if is_gone || operation.reply().is_some() =>
+            {
+                renewed.remove(id);
+            }
+            (call, _) if is_gone => renewed.retain(|id, _| leases_of(call) != [*id].into()),
+            _ => {}
+        }
+    }
+    // A new leader may have renewed them all when the faults ended.
+    let healed = history.healed.unwrap_or_default();
+    renewed.retain(|_, (at, ttl)| healed.max(*at).after(*ttl) <= now.after(EXPIRY_AWAITED));
+    let longest = renewed.values().map(|(_, ttl)| *ttl).max().unwrap_or_default();
+    let bounds = Bounds::of(history, None);
+    let settled = now.after(history.recovery_within(now).max(bounds.request_timeout()));
+    (renewed.into_keys().collect(), settled.after(bounds.lease_life(longest)))
+}
+
+/// Whether a quorum's disks were lost after the last linearizable answer, so that no answer can
+/// have shown the loss.
+pub fn has_unread_loss(history: &History) -> bool {
+    let mut requests = history.operations.iter().filter(|it| it.call.is_linearizable());
+    let answered = requests.rfind(|it| it.reply().is_some());
+    answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
+}
+
+/// Whether a quorum's disks were lost after a lease was granted. No revision shows that loss.
+pub fn may_have_lost_leases(history: &History) -> bool {
+    let mut grants =
+        history.operations.iter().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));
+    let granted = grants.find(|it| it.reply().is_some());
+    granted.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
+}

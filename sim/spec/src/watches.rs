@@ -1,0 +1,107 @@
+//! What a watch covers, and how far its responses have brought it (contract-api.md, section 3).
+
+use std::collections::BTreeMap;
+
+use detsim_record::{App, Call, History, OpId, Operation, Time, Watch, WatchMessage, Watched};
+
+use crate::model::Span;
+
+/// The revision up to which a message shows all events delivered, if any. The last revision of a
+/// fragment may be incomplete.
+pub fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
+    match message.events.last() {
+        Some(event) => Some(event.kv.mod_revision - i64::from(message.fragment)),
+        None => message.progress.then_some(message.revision),
+    }
+}
+
+/// The responses of each watch, in the order in which they arrived.
+pub fn responses(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
+    let mut responses: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+    for watched in &history.watched {
+        responses.entry(watched.op).or_default().push(watched);
+    }
+    responses
+}
+
+/// The revision up to which a watch has got all its events with these responses.
+pub fn position(watch: &Watch, responses: &[&Watched]) -> i64 {
+    let start = match (watch.start_revision, responses.first()) {
+        (0, Some(created)) => created.message.revision,
+        (start, _) => start - 1,
+    };
+    responses.iter().filter_map(|it| delivered_up_to(&it.message)).fold(start, i64::max)
+}
+
+/// A watch and the others on its gRPC stream, with which it shares a flow-control window.
+pub fn stream_of<'a>(
+    history: &'a History,
+    operation: &'a Operation,
+) -> impl Iterator<Item = &'a Watch> {
+    let watch =
+        |it: &'a Operation| if let Call::Watch(watch) = &it.call { Some(watch) } else { None };
+    let stream = watch(operation).map_or(0, |own| own.stream);
+    let others = if stream == 0 { &[] } else { &history.operations[..] };
+    let others = others.iter().filter(|it| it.member == operation.member).filter_map(watch);
+    watch(operation).into_iter().chain(others.filter(move |other| other.stream == stream))
+}
+
+/// A watch of an application that its member has created.
+#[derive(Debug)]
+pub struct AppWatch<'a> {
+    /// Its operation.
+    pub operation: &'a Operation,
+    /// What the application has asked for.
+    pub request: &'a Watch,
+    /// Its responses, in order.
+    pub messages: Vec<&'a Watched>,
+    /// When the first of them arrived.
+    pub created: Time,
+    /// The first revision that it covers.
+    pub first: i64,
+}
+
+impl AppWatch<'_> {
+    /// The keys that it covers.
+    pub fn span(&self) -> Span<'_> {
+        Span::new(&self.request.key, &self.request.range_end)
+    }
+
+    /// The revision up to which it has delivered everything.
+    pub fn position(&self) -> i64 {
+        position(self.request, &self.messages)
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.messages.iter().any(|it| it.message.compact_revision > 0)
+    }
+
+    /// Whether its member or a fault may have ended it. Otherwise the application had no more use
+    /// for it.
+    pub fn is_broken(&self, history: &History) -> bool {
+        let (facts, Operation { invoked, completed, member, .. }) =
+            (history.facts(), self.operation);
+        let is_lost = self.operation.reply().is_none()
+            && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
+                || facts.faults.instant.iter().any(|it| it.at == *completed)
+                || facts.processes.is_down(*member, *invoked, *completed));
+        let is_given_up = facts.faults.lasting.iter().any(|it| it.is_active(*completed));
+        is_lost || is_given_up || self.messages.iter().any(|it| it.message.canceled)
+    }
+}
+
+/// The watches of an application that their members have created.
+pub fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
+    let mut messages = responses(history);
+    let watches = history.calls_of(app).filter_map(|operation| {
+        let Call::Watch(request) = &operation.call else { return None };
+        let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
+        let first = if request.start_revision > 0 {
+            request.start_revision
+        } else {
+            messages[0].message.revision + 1
+        };
+        Some(AppWatch { operation, request, created: messages[0].at, first, messages })
+    });
+    watches.collect()
+}

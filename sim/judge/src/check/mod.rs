@@ -28,7 +28,6 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
-use detsim_spec::exits;
 pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
@@ -216,7 +215,7 @@ fn of_each_cluster(
         }
         Checker::App => apps::check(history, internals, &timelines(&clusters)),
         Checker::Monitoring => monitoring::check(history, internals),
-        Checker::Process => exits::check(history, selection.withheld()),
+        Checker::Process => liveness::exits::check(history, selection.withheld()),
         _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
     };
     let has_subject = |checker: &Checker| match checker {

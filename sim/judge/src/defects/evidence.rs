@@ -14,6 +14,7 @@ use detsim_spec::requests::{Step, puts, taken};
 use super::Defect;
 use super::divergence::Data;
 use crate::check::support::lock_queue::won_with_a_newer_key;
+use crate::check::support::replay::compactions;
 use crate::check::voters;
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
@@ -103,20 +104,10 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The compactions that may have happened by the time of the finding: when, and at which
-    /// revision. Only the log shows those that a server made by itself.
+    /// The compactions that may have happened by the time of the finding, with their revisions.
     fn compactions(&self) -> impl Iterator<Item = (Time, i64)> {
-        let logged = self.run.internals.committed.iter().filter_map(|it| match &it.command {
-            detsim_record::Command::Client(call) if it.op.is_none() => Some((it.at, call)),
-            _ => None,
-        });
-        let requested =
-            self.earlier().filter(|it| !matches!(completion(it), Completion::Refused(_)));
-        requested.map(|it| (it.invoked, &it.call)).chain(logged).filter_map(|(at, call)| match call
-        {
-            Call::Compact { revision, .. } if at <= self.finding.at => Some((at, *revision)),
-            _ => None,
-        })
+        compactions(&self.run.history, Some(&self.run.internals))
+            .filter(|(at, _)| *at <= self.finding.at)
     }
 
     /// The same, without those at a revision that is known to have deleted nothing.

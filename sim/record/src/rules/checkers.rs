@@ -50,7 +50,7 @@ checkers! {
     Replicas "replicas";
     /// Healthy members serve, and the cluster does again once faults are over.
     Recovery "recovery";
-    /// White box: members that have a working leader answer, even during unrelated faults.
+    /// Healthy members answer in time, even during unrelated faults.
     Responsiveness "responsiveness";
     /// White box: raft's invariants.
     Raft "raft";
@@ -80,8 +80,8 @@ impl Checker {
 
     /// Whether it checks nothing without the members' internals.
     pub fn is_white_box(self) -> bool {
-        use Checker::{Flags, Log, Membership, Raft, Resources, Responsiveness};
-        matches!(self, Log | Responsiveness | Raft | Membership | Resources | Flags)
+        use Checker::{Flags, Log, Membership, Raft, Resources};
+        matches!(self, Log | Raft | Membership | Resources | Flags)
     }
 
     /// Whether one of its rules checks nothing without them.

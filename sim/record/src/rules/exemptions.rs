@@ -65,14 +65,47 @@ exemptions! {
         "when the member is ready to serve and has a leader";
     /// A queue that grows makes any deadline pass, including raft's.
     Overload "overload",
-        "clients have at least 100 requests, or 1 MiB of them, in flight, or more than a member's \
-         --max-concurrent-streams; or the `usual` links or disks are too slow for the data or for \
-         the election timeout; or a snapshot overtakes a follower's proposals; or more watches \
-         are open than etcd lets catch up at once; or, in real time, detsim's clients \
-         are short of processor time",
-        "requests may time out or be turned away, and events and expiries may be late",
-        "ten election timeouts after the load has fallen, or when the member answers a new \
-         request";
+    "clients have at least 100 requests, or 1 MiB of them, in flight",
+    "requests may time out or be turned away, and events and expiries may be late",
+    "ten election timeouts after the load has fallen, or when the member answers a new \
+     request";
+
+    /// As `Overload`.
+    SlowHardware "slow-hardware",
+    "the `usual` links or disks are too slow for the data, or for the election timeout",
+    "requests may time out or be turned away, and events and expiries may be late",
+    "when the data has been carried";
+
+    /// In real time, a client that does not get to run cannot read its answer.
+    BusyHarness "busy-harness",
+    "detsim's own clients are short of processor time",
+    "requests may time out, and events may be late",
+    "when the clients run on time again";
+
+    /// A member refuses streams beyond `--max-concurrent-streams` (RFC 9113, section 5.1.2).
+    StreamLimit "stream-limit",
+    "a member has as many calls open as its --max-concurrent-streams allows",
+    "further calls to that member may be refused",
+    "when it has fewer";
+
+    /// A member answers when it applies an entry, and so never for those within a snapshot.
+    OvertakenProposal "overtaken-proposal",
+    "a member installs a snapshot while one of its proposals is in flight",
+    "that proposal may time out",
+    "one request timeout after it was proposed";
+
+    /// In each round, etcd serves a limited number of the watchers that are behind, at random.
+    WatcherLimit "watcher-limit",
+    "a member has more watches open than etcd lets catch up at once",
+    "their events may be late",
+    "after 14 rounds of 100 ms for each such batch of watches";
+
+    /// `Observe` watches from the newest revision on, and ends without an error if that watch does.
+    CompactedObserver "compacted-observer",
+    "a compaction overtakes the watch behind an observer of an election",
+    "the observer's stream may end",
+    "at once: a new observer begins at the newest revision";
+
     /// Raft is available only while a majority runs (Raft paper, section 2).
     MemberDown "member-down",
         "a member is down, restarting or stopping",
@@ -261,6 +294,7 @@ impl Exemption {
                 | Quota
                 | SlowReader
                 | FutureRevision
+                | CompactedObserver
                 | ExpiryInFlight
                 | Removed
         )

@@ -49,6 +49,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("restores/watch-ahead-of-cluster", "informers/ahead-of-cluster"),
     ("restores/stale-cache", "informers/stale-cache informers/not-refused"),
     ("answers/wrong-field", "elections/wrong-observation"),
+    ("responsiveness/hangs", "recovery/unanswered"),
     ("responsiveness/unobserved", "elections/unobserved"),
 ];
 

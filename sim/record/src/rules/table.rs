@@ -19,8 +19,15 @@ const UNAVAILABLE: [Exemption; 6] =
 const DELAYED: [Exemption; 5] = [Paused, SlowProcessor, ClockDrift, Partition, DegradedLink];
 
 /// What else keeps a member from being healthy.
-const DISTURBED: [Exemption; 5] =
-    [Overload, DiskError, DeadConnection, LeaderTransfer, MembershipChange];
+const DISTURBED: [Exemption; 7] = [
+    Overload,
+    SlowHardware,
+    BusyHarness,
+    DiskError,
+    DeadConnection,
+    LeaderTransfer,
+    MembershipChange,
+];
 
 macro_rules! rules {
     ($($($(#[doc = $summary:literal])+
@@ -766,22 +773,18 @@ rules! {
     => "{who} kept serving old data once the faults had ended: it did not catch up"
 
     /// A healthy member takes longer than two seconds plus three election timeouts to answer. Calls
-    /// that copy, hash or compact the database get extra time for its size.
+    /// that copy, hash or compact the database get extra time for its size. Or a request is still
+    /// unanswered when the cluster should long have recovered.
     Hangs "responsiveness" / "hangs", Liveness, Detsim,
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange,
-            ClientTimeout, Overload];
-    => "A request hung though its member had a working leader: {last} on {who}"
+            SlowHardware, OvertakenProposal, BusyHarness];
+    => "A request hung though its member was healthy: {last} on {who}"
 
     /// A request fails, or a watch breaks off, although its member is healthy or the recovery
     /// deadline has passed.
     NotServing "recovery" / "not-serving", Liveness, Raft("section 2"),
-        unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader, StreamLimit, OvertakenProposal, CompactedObserver];
     => "A request failed without a cause: {last} on {who}"
-
-    /// A request to a surviving member gets no answer, although the cluster has recovered.
-    Unanswered "recovery" / "unanswered", Liveness, Raft("section 2"),
-        unless [DeadConnection, LeaderTransfer, MembershipChange, Overload];
-    => "Clients were not served though no fault was active: {last} on {who} did not succeed"
 
     /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is
     /// unhealthy.
@@ -811,12 +814,13 @@ rules! {
     /// A watch on a healthy member is not confirmed, or stays silent although it lacks an
     /// acknowledged change. Or it still lacks one when the cluster has recovered.
     Undelivered "watch" / "undelivered", Liveness, Api("3.10"),
-        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, WatcherLimit];
     => "A watcher never got an acknowledged change: {last} on {who}"
 
     /// An observer does not receive a value that the leader has proclaimed.
     Unobserved "responsiveness" / "unobserved", Liveness, Api("10.3"),
-        unless DELAYED, [DeadConnection];
+
+        unless UNAVAILABLE, DELAYED, DISTURBED;
     => "An election's observer did not receive a value that the leader had proclaimed: {last} on \
         {who}"
 
@@ -838,7 +842,7 @@ rules! {
 
     /// Progress requests go unanswered when the cluster has recovered.
     ProgressUnanswered "watch" / "progress-unanswered", Liveness, Api("3.8"),
-        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, FutureRevision];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, FutureRevision, WatcherLimit];
     => "A watcher's progress requests were not answered: {last} on {who}"
 
     // Applications on another simulator

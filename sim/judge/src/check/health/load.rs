@@ -24,11 +24,14 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
         Ok(()) => health.backlogs(),
         Err(_) => &[(Time::ZERO, Time::NEVER)],
     };
-    all.extend(
-        slow.iter()
-            .chain(&health.history.harness_busy)
-            .map(|it| Window::new(Exemption::Overload, Scope::Cluster, it.0, it.1)),
-    );
+    let busy = &health.history.harness_busy[..];
+    for (exemption, periods) in [(Exemption::SlowHardware, slow), (Exemption::BusyHarness, busy)] {
+        all.extend(
+            periods
+                .iter()
+                .map(|&(from, until)| Window::new(exemption, Scope::Cluster, from, until)),
+        );
+    }
     all
 }
 
@@ -65,63 +68,15 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
 }
 
 impl Health<'_> {
-    fn backlogs(&self) -> &[(Time, Time)] {
+    /// When a narrow `usual` link or disk was busy.
+    pub(in crate::check) fn backlogs(&self) -> &[(Time, Time)] {
         self.backlogs.get_or_init(|| backlogs(self))
     }
 
-    /// `Overload`, if a proposal has timed out and its member has installed a snapshot meanwhile.
-    /// A member answers when it applies an entry, and so never for those within a snapshot.
-    pub(in crate::check) fn overtaken_proposal(&self, operation: &Operation) -> Option<Waiver> {
-        let &Operation { ref call, member, invoked, completed, .. } = operation;
-        operation.outcome.as_ref().filter(|it| call.is_proposal() && is_timeout(it))?;
-        let until = completed.min(invoked.after(self.bounds.round()));
-        self.grant(Exemption::Overload, self.loaded(member, (invoked, until))?)
-    }
-
-    /// `Overload`, if a watch has waited no longer than etcd may take to pick it. In each round,
-    /// it picks a limited number of the watchers that are behind, at random.
-    pub(in crate::check) fn watcher_limit(
-        &self,
-        member: MemberIndex,
-        (from, to): (Time, Time),
-    ) -> Option<Waiver> {
-        let limit = self.history.settings.watchers_per_sync.max(1) as usize;
-        let open = self.history.operations.iter().filter(|it| {
-            matches!(it.call, Call::Watch(_))
-                && it.member == member
-                && it.invoked <= to
-                && from <= it.completed
-        });
-        let batches = open.count().div_ceil(limit) as u32;
-        let is_waiting = batches > 1 && to.since(from) <= UNSYNCED_WAIT * batches;
-        self.grant(Exemption::Overload, from).filter(|_| is_waiting)
-    }
-
-    /// `Overload`, if a request was `late` by no more than a narrow `usual` link or disk explains.
-    pub(in crate::check) fn slow_transfer(
-        &self,
-        operation: &Operation,
-        late: Duration,
-    ) -> Option<Waiver> {
-        if late.is_zero() || late > self.bounds.carrying {
-            return None;
-        }
-        // A backlog counts only the answers that have arrived.
-        let may_be_arriving = operation.reply().is_none()
-            && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
-        let backlog = self
-            .backlogs()
-            .iter()
-            .find(|it| it.0 <= operation.completed && operation.invoked <= it.1)
-            .map(|it| it.0);
-        self.grant(Exemption::Overload, backlog.or(may_be_arriving.then_some(operation.invoked))?)
-    }
-
-    /// `Overload`, if a member had as many calls open as its `--max-concurrent-streams` allows, so
-    /// that it may have refused this one. Our clients count that as a refused connection.
-    pub(in crate::check) fn stream_limit(&self, operation: &Operation) -> Option<Waiver> {
+    /// When members had as many calls open as their `--max-concurrent-streams` allow.
+    pub(in crate::check) fn full_streams(&self) -> &[Window] {
         let history = self.history;
-        let all = self.full_streams.get_or_init(|| {
+        self.full_streams.get_or_init(|| {
             let limited = history.processes.iter().filter_map(|process| {
                 let limit = process.number("max-concurrent-streams")? as usize;
                 let own =
@@ -129,11 +84,7 @@ impl Health<'_> {
                 Some(in_flight(own.map(|it| (it, 1)), limit + 1, Scope::Member(process.member)))
             });
             limited.flatten().collect()
-        });
-        let mut own = all.iter().filter(|it| it.scope == Scope::Member(operation.member));
-        let full =
-            own.find(|it| it.from <= operation.completed && operation.invoked <= it.until)?;
-        self.grant(Exemption::Overload, full.from)
+        })
     }
 }
 

@@ -4,13 +4,14 @@
 //! Checkers ask this module whether a member was healthy, instead of reading nemesis events. The
 //! answer is either the time from which a requirement applies, or the exemption that waives it.
 
-mod excuses;
 mod load;
+mod periods;
 mod service;
 mod windows;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use detsim_record::{
     Call, Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember,
@@ -18,9 +19,11 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
 
-pub(super) use self::excuses::Needs;
+pub(super) use self::periods::Needs;
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
+use crate::check::liveness::SpaceEstimate;
+use crate::check::support::acknowledged::Acknowledged;
 
 /// The health of one cluster.
 pub struct Health<'a> {
@@ -44,11 +47,13 @@ pub struct Health<'a> {
     spans: Vec<Vec<Span>>,
     configurations: Vec<service::Voters>,
     /// By member. They are computed when something is late or has failed.
-    excuses: OnceCell<Vec<excuses::Excuses>>,
+    excuses: OnceCell<Vec<periods::Excuses>>,
     /// When members had more calls than their flags allow, which is as rarely needed.
     full_streams: OnceCell<Vec<Window>>,
     /// When a narrow `usual` link or disk was busy.
     backlogs: OnceCell<Vec<(Time, Time)>>,
+    acknowledged: OnceCell<Acknowledged>,
+    space: OnceCell<SpaceEstimate>,
 }
 
 impl<'a> Health<'a> {
@@ -85,6 +90,8 @@ impl<'a> Health<'a> {
             excuses: OnceCell::new(),
             full_streams: OnceCell::new(),
             backlogs: OnceCell::new(),
+            acknowledged: OnceCell::new(),
+            space: OnceCell::new(),
             configurations: internals
                 .map(|it| service::configurations(history, it))
                 .unwrap_or_default(),
@@ -96,7 +103,56 @@ impl<'a> Health<'a> {
 
     /// The exemption for a cause that happened at this time, unless the run does without it.
     pub(super) fn grant(&self, exemption: Exemption, since: Time) -> Option<Waiver> {
-        (!self.withheld.contains(&exemption)).then_some(exemption.since(since))
+        self.grants(exemption).then_some(exemption.since(since))
+    }
+
+    /// Whether the run has this exemption.
+    pub(super) fn grants(&self, exemption: Exemption) -> bool {
+        !self.withheld.contains(&exemption)
+    }
+
+    /// When clients were told of which revisions.
+    pub(super) fn acknowledged(&self) -> &Acknowledged {
+        self.acknowledged.get_or_init(|| Acknowledged::of(self.history))
+    }
+
+    /// The space that the run's puts can take.
+    pub(super) fn space(&self) -> &SpaceEstimate {
+        let internals = self.internals.filter(|internals| !internals.is_inferred);
+        self.space.get_or_init(|| SpaceEstimate::of(self.history, internals))
+    }
+
+    /// Why a request need not have been answered by a time, although it is `allowed` less. Its
+    /// member must first have had one working leader for long enough to catch up.
+    pub(super) fn postponement(
+        &self,
+        operation: &Operation,
+        allowed: Duration,
+        until: Time,
+    ) -> Option<Waiver> {
+        let Operation { ref call, invoked, member, .. } = *operation;
+        let mut cause = None;
+        let spans = if self.knows_voters() { self.spans_from(member, invoked) } else { &[] };
+        for span in spans.iter().take_while(|span| span.since <= until) {
+            let may_be_lost = invoked < span.reliable_since && call.is_proposal();
+            let lost = if may_be_lost { self.bounds.lost_proposal() } else { Duration::ZERO };
+            let due = span.since.after(self.bounds.catch_up()).max(invoked).after(allowed + lost);
+            match span.term {
+                Err(waiver) => cause = cause.or(Some(waiver)),
+                // Only its client ends a membership change that was lost.
+                Ok(_)
+                    if may_be_lost
+                        && call.is_membership_change()
+                        && self.grants(Exemption::MembershipChange) =>
+                {
+                    return Some(Exemption::MembershipChange.since(invoked));
+                }
+                Ok(_) if due < span.until.min(until) => return None,
+                Ok(_) => {}
+            }
+        }
+        // Two spans with different leaders may follow each other directly.
+        cause.or(Some(self.election(until)))
     }
 
     /// The windows that overlap `from..=to`.
@@ -135,30 +191,6 @@ impl<'a> Health<'a> {
         let dead =
             own.find(|it| it.exemption == Exemption::DeadConnection && open.contains(&it.from));
         dead.map(Window::waiver)
-    }
-
-    /// `MembershipChange`, if the operation is one, and raft may have dropped it for another.
-    pub(super) fn competing_change(&self, operation: &Operation) -> Option<Waiver> {
-        if !operation.call.is_membership_change() {
-            return None;
-        }
-        let election = self.bounds.election();
-        let near =
-            self.during(operation.invoked.before(election), operation.invoked.after(election));
-        let others = near.filter(|it| it.operation.is_some_and(|other| other != operation.id));
-        others.map(Window::waiver).find(|it| it.exemption == Exemption::MembershipChange)
-    }
-
-    /// `LeaderTransfer`, if the operation is one to a member that did not reliably follow the
-    /// leader. Raft then gives up, but etcd waits for as long as its client does. detcd answers.
-    pub(super) fn aborted_transfer(&self, operation: &Operation) -> Option<Waiver> {
-        let Call::MoveLeader { target } = operation.call else { return None };
-        self.history.process_of(operation)?.release?;
-        let member = self.internals?.raft.iter().rfind(|it| it.identity == target)?.member;
-        let before = operation.invoked.before(CLOCK_RESOLUTION);
-        let span = self.spans_from(member, before).first()?;
-        let is_impaired = span.term.is_err() || operation.invoked < span.reliable_since;
-        self.grant(Exemption::LeaderTransfer, operation.invoked).filter(|_| is_impaired)
     }
 
     /// When a member has loaded a state in `from..=to`, from a snapshot or at a start.

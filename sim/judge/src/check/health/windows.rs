@@ -48,6 +48,14 @@ impl Window {
         self.exemption.since(self.from)
     }
 
+    /// Whether its cause only makes members slow.
+    pub fn is_load(&self) -> bool {
+        matches!(
+            self.exemption,
+            Exemption::Overload | Exemption::SlowHardware | Exemption::BusyHarness
+        )
+    }
+
     /// Whether it keeps requests within its scope from being answered.
     pub fn impairs(&self) -> bool {
         !matches!(self.exemption, Exemption::BitRot | Exemption::MembershipChange)

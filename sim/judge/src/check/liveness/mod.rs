@@ -1,5 +1,71 @@
 //! Checkers of progress: members answer in time, recover after faults, and keep running.
+//!
+//! A checker only lists the obligations that members have not met, such as an answer that came
+//! late. [`check`] is the one place that decides whether they were owed.
 
+mod excuses;
 pub(super) mod exits;
 pub(super) mod recovery;
 pub(super) mod responsiveness;
+mod space;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_record::{Evidence, History, Operation, Rule, Time};
+use detsim_spec::describe;
+
+pub(super) use self::excuses::{competing_change, excuse, slow_reader};
+pub(super) use self::space::SpaceEstimate;
+use crate::check::health::Needs;
+use crate::check::{Health, Report};
+
+/// Something that a member owed a client, and did not deliver.
+pub(super) struct Unmet<'a> {
+    /// The rule that is violated unless there is an excuse.
+    pub rule: Rule,
+    pub operation: &'a Operation,
+    /// What has to work for the member to meet it.
+    pub needs: Needs,
+    /// Since when it was owed.
+    pub from: Time,
+    /// When it was met after all, or the client got an error or stopped waiting.
+    pub until: Time,
+    /// How long a healthy member may take. `None` if the request has failed, which needs a cause
+    /// however soon it happens.
+    pub allowed: Option<Duration>,
+    /// How long it may take beyond the deadline for recovery.
+    pub grace: Duration,
+    /// What happened, as a predicate for the operation.
+    pub fact: String,
+}
+
+impl Unmet<'_> {
+    pub fn describe(&self, history: &History) -> String {
+        let member = describe::member(history, self.operation.member);
+        format!("{} on {member} {}", describe::operation(self.operation), self.fact)
+    }
+}
+
+/// Reports each obligation that nothing excuses, once for a rule and an operation. Counts each
+/// excuse.
+pub(super) fn check<'a>(
+    obligations: impl IntoIterator<Item = Unmet<'a>>,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    let mut reported = BTreeSet::new();
+    for unmet in obligations {
+        if report.is_owed(unmet.rule, excuse(health, &unmet))
+            && reported.insert((unmet.rule, unmet.operation.id))
+        {
+            let text =
+                format!("{}, and no fault or load explains that", unmet.describe(health.history));
+            report.find(
+                unmet.rule,
+                Evidence { at: unmet.until, ..Evidence::of(&[unmet.operation]) },
+                text,
+            );
+        }
+    }
+}

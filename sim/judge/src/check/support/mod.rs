@@ -13,5 +13,5 @@ pub(super) mod parts;
 pub(super) mod probes;
 pub(super) mod progress;
 pub(crate) mod real_time;
-pub(super) mod replay;
+pub(crate) mod replay;
 pub(super) mod writes;

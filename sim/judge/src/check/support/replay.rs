@@ -14,9 +14,11 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use detsim_record::{Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals};
+use detsim_record::{
+    Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Time,
+};
 use detsim_spec::model::{Access, Answer, Model, Refusal};
-use detsim_spec::outcomes::{Completion, completion};
+use detsim_spec::outcomes::{Completion, completion, had_no_effect};
 use detsim_spec::requests::takes_space;
 
 use super::ascending::Ascending;
@@ -144,4 +146,24 @@ fn revisions(internals: &Internals) -> Ascending<i64> {
         revisions.first(applied.cluster, applied.index, applied.revision);
     }
     revisions
+}
+
+/// The compactions that may have happened: from when on, and at which revision. Only the log shows
+/// those that a server made by itself.
+pub(crate) fn compactions<'a>(
+    history: &'a History,
+    internals: Option<&'a Internals>,
+) -> impl Iterator<Item = (Time, i64)> {
+    let entries = internals.into_iter().flat_map(|it| &it.committed);
+    let automatic = entries.filter_map(|entry| match &entry.command {
+        Command::Client(call) if entry.op.is_none() => Some((entry.at, call)),
+        _ => None,
+    });
+    let requested = history.operations.iter().filter(|it| !had_no_effect(it));
+    requested.map(|it| (it.invoked, &it.call)).chain(automatic).filter_map(
+        |(at, call)| match call {
+            Call::Compact { revision, .. } => Some((at, *revision)),
+            _ => None,
+        },
+    )
 }

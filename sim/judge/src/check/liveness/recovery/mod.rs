@@ -1,5 +1,5 @@
 //! Once faults are healed, the cluster must recover within a bound: operations on every surviving
-//! member succeed, none stays unanswered, there is a leader, the term is stable, and every survivor
+//! member succeed, there is a leader, the term is stable, and every survivor
 //! applies the committed entries. This holds in each quiet period of a run.
 //!
 //! A quiet period is one without faults. The runner ends it early once the cluster has served
@@ -9,7 +9,6 @@
 //! lists no survivors.
 
 mod service;
-mod space;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +26,7 @@ use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::TERMS_MAX;
 use detsim_spec::describe;
 
-pub(in crate::check) use self::service::{Service, report_external};
+pub(in crate::check) use self::service::report_external;
 
 /// The rules about a quiet period as a whole.
 const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
@@ -39,7 +38,7 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
-    service::check(history, internals.filter(|it| !it.is_inferred), health, &mut report);
+    service::check(health, &mut report);
     if health.quiet_periods().is_empty() {
         OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
         report.not_checked(
@@ -63,7 +62,6 @@ pub(in crate::check) fn check(
             ));
             continue;
         }
-        recovery.unanswered(&mut report);
         recovery.unasked(&mut report);
         match internals {
             Some(internals) => {
@@ -110,7 +108,6 @@ impl Recovery<'_> {
 
     /// Checks a period that ended before recovery was due, by the stretch in which it was `steady`.
     fn early(&self, steady: &Wait, internals: Option<&Internals>, report: &mut Report) {
-        Recovery { due: steady.from, ..*self }.unanswered(report);
         let Some(internals) = internals else { return };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.leadership(&internals.raft, report);
@@ -127,41 +124,6 @@ impl Recovery<'_> {
                 Rule::Lagging,
                 (!has_caught_up).then_some(Exemption::Unhealed.since(self.period.healed)),
             );
-        }
-    }
-
-    /// No operation waits for longer than the recovery bound once recovery is due, and earlier ones
-    /// end within the period.
-    fn unanswered(&self, report: &mut Report) {
-        let (QuietPeriod { healed, until, .. }, bounds) = (self.period, &self.health.bounds);
-        for operation in self.history.own_operations() {
-            let Operation { call, invoked, completed, member, .. } = operation;
-            let is_early = *invoked < self.due;
-            let is_open = if is_early { completed > until } else { invoked <= until };
-            let bound = bounds.response(call).filter(|_| is_open && self.is_survivor(*member));
-            let Some(bound) = bound else { continue };
-            let may_be_lost = is_early && call.is_membership_change();
-            let exemption = (self.health.dead_connection(operation, *until))
-                .or_else(|| self.health.competing_change(operation))
-                .or_else(|| self.health.aborted_transfer(operation))
-                .or_else(|| {
-                    self.health.grant(Exemption::MembershipChange, *invoked).filter(|_| may_be_lost)
-                });
-            let waited = (*completed).min(*until).since(*invoked.max(healed));
-            let allowed = self.within() + bound - bounds.round();
-            let exemption = exemption
-                .or_else(|| self.health.slow_transfer(operation, waited.saturating_sub(allowed)));
-            if report.is_owed(Rule::Unanswered, exemption) && waited > allowed {
-                let text = format!(
-                    "{} on {} has no answer after {} ms without a fault",
-                    describe::operation(operation),
-                    describe::member(self.history, *member),
-                    waited.as_millis()
-                );
-                let at = (*completed).min(*until);
-                let evidence = Evidence { at, ..Evidence::of(&[operation]) };
-                report.find(Rule::Unanswered, evidence, text);
-            }
         }
     }
 

@@ -1,8 +1,8 @@
 //! Detects hanging requests of every kind, even while unrelated faults are active: a member must
 //! answer within its bound once it has a working leader, and has had the time to catch up.
 //!
-//! This is a white-box check, since only internals show the leader. It also checks that a leader
-//! accepts valid member additions, and transfers leadership before a graceful stop. One rule is
+//! Only internals show the leader. Without them, a request is due when recovery is. With them, a leader
+//! must also accept valid additions of members, and transfer its leadership before a graceful stop. One rule is
 //! black-box: a "too large" or "no space" error must be plausible for the data that was sent.
 
 mod growth;
@@ -22,7 +22,8 @@ use detsim_spec::outcomes::{TOO_LARGE, is_client_timeout, is_no_space_error};
 use detsim_spec::requests::takes_space;
 
 use crate::check::Checker;
-use crate::check::health::Health;
+use crate::check::health::{Health, Needs};
+use crate::check::liveness::{self, Unmet};
 use crate::check::report::{Evidence, Report};
 
 /// Checks that requests are answered in time.
@@ -40,41 +41,39 @@ pub(in crate::check) fn check(
              at their own pace",
         );
     }
-    let Some(internals) = internals else {
-        report.not_checked("response deadlines, because this world records no internal state");
-        return report.finish();
-    };
-    if internals.is_inferred && !health.knows_voters() {
-        report.not_checked("response deadlines: the WALs do not show which members are voters");
-        return report.finish();
-    }
+    let mut late = Vec::new();
     for operation in history.own_operations() {
-        let Some(usual) = health.bounds.response(&operation.call) else { continue };
-        let (due, cause) = deadline(operation, usual, health);
-        let ended = operation.completed.min(history.ended);
-        let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
-        let exemption = match due {
-            Some(due) if ended > due => {
-                let late = ended.since(due);
-                let lost = health
-                    .overtaken_proposal(operation)
-                    .filter(|_| late <= health.bounds.lost_proposal());
-                lost.or_else(|| health.slow_transfer(operation, late))
-            }
-            Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout, ended)),
-            None if has_given_up => cause,
-            // A response that came in the usual time has needed no exemption.
-            _ => cause.filter(|_| ended > operation.invoked.after(usual)),
-        };
-        if report.is_owed(Rule::Hangs, exemption)
-            && let Some(due) = due.filter(|due| ended > *due || has_given_up)
-        {
-            hangs(history, operation, due, &mut report);
+        let Some(allowed) = health.bounds.response(&operation.call) else { continue };
+        let from = operation.invoked;
+        let until = operation.completed.min(history.ended);
+        if until > from.after(allowed) {
+            let fact = format!("has had no answer for {} ms", until.since(from).as_millis());
+            let grace = allowed - health.bounds.round();
+            late.push(Unmet {
+                rule: Rule::Hangs,
+                operation,
+                needs: Needs::Leader,
+                from,
+                until,
+                allowed: Some(allowed),
+                grace,
+                fact,
+            });
+        } else if operation.outcome.as_ref().is_some_and(|outcome| !is_client_timeout(outcome)) {
+            report.count(&[Rule::Hangs], 1);
         }
     }
+    liveness::check(late, health, &mut report);
     report.summarize(Rule::Hangs, "requests that a member with a working leader had to answer");
-    growth::check(history, health, &mut report);
-    transfers::check(history, internals, health, &mut report);
+    match internals.filter(|_| health.knows_voters()) {
+        Some(internals) => {
+            growth::check(history, health, &mut report);
+            transfers::check(history, internals, health, &mut report);
+        }
+        None => report.not_checked(
+            "response deadlines during faults: the leader and its voters are not recorded",
+        ),
+    }
     report.finish()
 }
 
@@ -102,63 +101,4 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
             report.find(rule, Evidence::of(&[operation]), text);
         }
     }
-}
-
-/// When a request must have been answered, if ever; and the exemption that has postponed or waived
-/// its deadline, if any. `usual` is its response time.
-fn deadline(
-    operation: &Operation,
-    usual: Duration,
-    health: &Health<'_>,
-) -> (Option<Time>, Option<Waiver>) {
-    let Operation { call, invoked, completed, .. } = operation;
-    let bounds = &health.bounds;
-    if let Some(exemption) =
-        health.competing_change(operation).or_else(|| health.aborted_transfer(operation))
-    {
-        return (None, Some(exemption));
-    }
-    let disconnection = health.disconnection(operation);
-    // The first span without a working leader explains why earlier ones were too short.
-    let mut cause = None;
-    for span in health.spans_from(operation.member, *invoked) {
-        if let Err(exemption) = span.term {
-            cause.get_or_insert(exemption);
-            continue;
-        }
-        if span.since > *completed {
-            break;
-        }
-        let may_be_lost = *invoked < span.reliable_since && call.is_proposal();
-        // Only its client ends a membership change that was lost.
-        let is_endless = may_be_lost && call.is_membership_change();
-        if let Some(exemption) =
-            health.grant(Exemption::MembershipChange, *invoked).filter(|_| is_endless)
-        {
-            return (None, Some(exemption));
-        }
-        let caught_up = span.since.after(bounds.catch_up());
-        let lost = if may_be_lost { bounds.lost_proposal() } else { Duration::ZERO };
-        let due = caught_up.max(*invoked).after(usual + lost);
-        if let Some(window) = disconnection.filter(|window| window.from <= due) {
-            return (None, cause.or(Some(window.waiver())));
-        }
-        if due < span.until {
-            return (Some(due), cause);
-        }
-    }
-    // Two spans with different leaders may follow each other directly.
-    (None, cause.or(Some(health.election(*completed))))
-}
-
-fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Report) {
-    let text = format!(
-        "{} on {} has no answer {} ms after it was sent, though the member has a working leader \
-         and no fault affects their links or the client's",
-        describe::operation(operation),
-        describe::member(history, operation.member),
-        due.min(operation.completed).since(operation.invoked).as_millis()
-    );
-    let evidence = Evidence { at: due, ..Evidence::of(&[operation]) };
-    report.find(Rule::Hangs, evidence, text);
 }

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply, Rule,
 };
+use detsim_spec::describe;
 
-use crate::check::health::Health;
+use crate::check::health::{Health, Needs};
+use crate::check::liveness::{self, Unmet};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::concurrency::requested;
-use detsim_spec::describe;
 
 /// A leader key's create revision and mod revision. Each change of an election increases them.
 type Position = (i64, i64);
@@ -47,23 +48,32 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         }
     }
     for (operation, name, all) in observers {
-        for (by, own) in proclaimed.get(&(operation.member, name)).into_iter().flatten() {
-            let due = by.completed.after(health.bounds.round());
-            if all.first().is_none_or(|first| by.invoked < first.at) || due > operation.completed {
+        let Some(first) = all.first() else { continue };
+        let proclamations = proclaimed.get(&(operation.member, name)).into_iter().flatten();
+        for (by, own) in proclamations.filter(|(by, _)| first.at <= by.invoked) {
+            let from = by.completed;
+            let until =
+                all.iter().find(|it| position(it) >= *own).map_or(operation.completed, |it| it.at);
+            let allowed = health.bounds.round();
+            if until <= from.after(allowed) {
+                report.count(&[Rule::Unobserved], 1);
                 continue;
             }
-            let exemption = (health.delay(operation.member, by.invoked, due))
-                .or_else(|| health.dead_connection(operation, due));
-            if report.is_owed(Rule::Unobserved, exemption)
-                && !all.iter().any(|it| it.at <= due && position(it) >= *own)
-            {
-                let (what, change) = (describe::operation(operation), describe::operation(by));
-                let text = format!(
-                    "{what} has not been notified of {change}, which the same member has \
-                     acknowledged"
-                );
-                report.find(Rule::Unobserved, Evidence::of(&[by, operation]), text);
-            }
+            let fact = format!(
+                "has not been notified of {}, which the same member has acknowledged",
+                describe::operation(by)
+            );
+            let unmet = Unmet {
+                rule: Rule::Unobserved,
+                operation,
+                needs: Needs::Member,
+                from,
+                until,
+                allowed: Some(allowed),
+                grace: allowed,
+                fact,
+            };
+            liveness::check([unmet], health, report);
         }
     }
 }

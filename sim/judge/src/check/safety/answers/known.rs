@@ -39,7 +39,6 @@ pub(in crate::check) struct Known<'a> {
     hosts: BTreeMap<MemberIndex, BTreeSet<(u64, u64)>>,
     /// Whether the cluster has had the same members for the whole run.
     pub(super) has_fixed_members: bool,
-    acknowledged: OnceCell<Acknowledged>,
     /// Each lease ID with each key that was ever attached to it.
     attached: OnceCell<BTreeMap<i64, BTreeSet<Blob>>>,
     /// The answered requests for a status, in order.
@@ -98,7 +97,6 @@ impl<'a> Known<'a> {
             terms,
             hosts,
             has_fixed_members,
-            acknowledged: OnceCell::new(),
             attached: OnceCell::new(),
             statuses,
         }
@@ -121,7 +119,7 @@ impl<'a> Known<'a> {
     pub(super) fn revision_by(&self, at: Time) -> i64 {
         match self.log {
             Some(log) => log.effect(log.committed(at)).revision,
-            None => self.acknowledged.get_or_init(|| Acknowledged::of(self.history)).by(at),
+            None => self.health.acknowledged().by(at),
         }
     }
 

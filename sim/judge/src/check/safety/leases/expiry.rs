@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::check::liveness::{self, Unmet};
 use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
 use super::life::{self, LeaseObservation, Life};
@@ -52,29 +53,30 @@ fn check_sign(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    let Operation { member, invoked: requested, completed, .. } = *sign.operation;
-    let (renewed, lasts) =
-        (life.last_renewal_before(sign.operation, health), health.bounds.lease_life(life.ttl));
-    if requested <= renewed.after(lasts) {
+    let LeaseObservation { operation, what, .. } = *sign;
+    let from = life.last_renewal_before(operation, health);
+    let lasts = health.bounds.lease_life(life.ttl);
+    if operation.invoked <= from.after(lasts) {
         return report.count(&[Rule::ExpiredLate], 1);
     }
-    // A new leader renews all leases, and a deposed one may still show a lease that has expired.
-    let by = health.healthy_for(member, Needs::Quorum, (renewed, lasts));
-    let since = if by < requested { requested } else { renewed };
-    if report.is_owed(Rule::ExpiredLate, health.excuse(member, Needs::Quorum, (since, completed))) {
-        let text = format!(
-            "lease {} with a TTL of {} s was last renewed at {} ms or earlier, yet {} {}, {} ms \
-             after it had to be gone",
-            life.id,
-            life.ttl.as_secs(),
-            renewed.0 / 1_000_000,
-            describe::operation(sign.operation),
-            sign.what,
-            requested.since(by).as_millis()
-        );
-        let evidence = Evidence::of(&[sign.operation]);
-        report.find(Rule::ExpiredLate, evidence, text);
-    }
+    let fact = format!(
+        "comes {} ms after the last renewal of lease {} with a TTL of {} s, yet it {what}",
+        operation.invoked.since(from).as_millis(),
+        life.id,
+        life.ttl.as_secs()
+    );
+    // A new leader renews all leases, so the whole time must pass after a recovery.
+    let unmet = Unmet {
+        rule: Rule::ExpiredLate,
+        operation,
+        needs: Needs::Quorum,
+        from,
+        until: operation.invoked,
+        allowed: Some(lasts),
+        grace: lasts,
+        fact,
+    };
+    liveness::check([unmet], health, report);
 }
 
 /// The most that a healthy leader can report to be left of a lease; `None` if it is not known when

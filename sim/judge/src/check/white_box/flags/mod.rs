@@ -22,8 +22,8 @@ use detsim_spec::requests::payloads;
 use super::resources::by_process;
 use crate::check::Checker;
 use crate::check::health::Health;
+use crate::check::liveness::{competing_change, slow_reader};
 use crate::check::report::{Evidence, Report};
-use crate::check::safety::watch::Deliveries;
 use crate::check::support::progress::Progress;
 
 /// Checks the promises of all processes.
@@ -204,7 +204,7 @@ impl Promises<'_> {
         let exemption = self
             .health
             .impairment(member, since, invoked)
-            .or_else(|| self.health.competing_change(operation));
+            .or_else(|| competing_change(self.health, operation));
         let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
         let running = voters.iter().filter(is_running).count();
         if report.is_owed(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
@@ -235,12 +235,10 @@ impl Promises<'_> {
                 watches.entry(watched.op).or_default().push(watched);
             }
         }
-        let deliveries = (!watches.is_empty()).then(|| Deliveries::of(self.history, self.health));
         for (op, received) in watches {
             let operation = &self.history.operations[op.0 as usize];
-            let (Call::Watch(watch), Some(flags)) =
-                (&operation.call, self.flags(operation.member, received[0].at))
-            else {
+            let Call::Watch(watch) = &operation.call else { continue };
+            let Some(flags) = self.flags(operation.member, received[0].at) else {
                 continue;
             };
             if self.history.app_of(operation.client).is_some() {
@@ -264,7 +262,7 @@ impl Promises<'_> {
                 }
                 let exemption = (self.health.impairment(operation.member, last.at, due))
                     .or_else(|| self.health.dead_connection(operation, due))
-                    .or_else(|| deliveries.as_ref()?.slow_reader(operation, watch));
+                    .or_else(|| slow_reader(self.health, operation));
                 if report.is_owed(Rule::ProgressMissed, exemption) {
                     let text = format!(
                         "{} has received nothing for {} ms; --watch-progress-notify-interval is {} ms",

@@ -23,6 +23,9 @@ pub enum Needs {
     Member,
     /// Also its leader, and a quorum.
     Quorum,
+    /// The same, whatever the load and whatever operators ask for: the member may refuse a request,
+    /// but it must answer. [`Health::postponement`] decides that.
+    Leader,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +37,7 @@ struct Excuse {
 
 /// One member's excuses. In each list, the beginnings and the ends ascend.
 pub(super) struct Excuses {
-    /// For each of [`Needs`].
+    /// For `Needs::Member`, and for `Needs::Quorum`.
     faults: [Vec<Excuse>; 2],
     /// These only make the member slow, and count where a quorum is needed.
     overloads: Vec<Excuse>,
@@ -129,7 +132,10 @@ impl Health<'_> {
             served.iter().map(of).collect()
         });
         let Some(Excuses { faults, overloads }) = all.at(member) else { return [&[], &[]] };
-        [&faults[needs as usize], if needs == Needs::Quorum { overloads } else { &[] }]
+        match needs {
+            Needs::Member => [&faults[0], &[]],
+            Needs::Quorum | Needs::Leader => [&faults[1], overloads],
+        }
     }
 }
 
@@ -146,8 +152,7 @@ impl Excuses {
         let excuse =
             |it: &Window| served.excuse(health, it.waiver(), (noticeable(health, it), it.until));
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
-        let overloads =
-            causes.iter().filter(|it| it.exemption == Exemption::Overload).map(excuse).collect();
+        let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
 
         let [own, all, overloads] =
             [own.clone(), [own, others].concat(), overloads].map(|mut all| {
@@ -340,9 +345,7 @@ fn during_any_fault(
             .map(|it| it.healed.after(history.recovery_within(it.until)));
         Excuse { from, until: due.fold(until, Time::min), waiver }
     };
-    let mut all = Vec::from_iter(
-        causes.iter().filter(|it| it.exemption != Exemption::Overload).map(of_cause),
-    );
+    let mut all = Vec::from_iter(causes.iter().filter(|it| !it.is_load()).map(of_cause));
     let (mut term, mut last) = (0, Time::ZERO);
     for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };

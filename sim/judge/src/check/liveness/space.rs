@@ -20,7 +20,7 @@ use detsim_spec::requests::{deletions, puts};
 const PUT_OVERHEAD: u64 = 256;
 
 /// The database bytes taken by actual and possible puts.
-pub(super) struct SpaceEstimate {
+pub(in crate::check) struct SpaceEstimate {
     all: u64,
     /// When space was reclaimed, and the bytes that remain.
     left: Option<(Time, u64)>,
@@ -39,15 +39,24 @@ impl SpaceEstimate {
         SpaceEstimate { all: bytes(history, |_, _| false), left }
     }
 
+    /// Whether the alarm NOSPACE may rightly be active during an operation.
+    pub fn may_be_full(&self, history: &History, operation: &Operation) -> bool {
+        let free =
+            quota_by(history, operation.completed).saturating_sub(self.bytes_at(operation.invoked));
+        free == 0
+            || largest_refused(history, operation) >= free
+            || is_alarm_raised(history, operation)
+    }
+
     /// The largest possible database size for a request invoked at `at`.
-    pub fn bytes_at(&self, at: Time) -> u64 {
+    fn bytes_at(&self, at: Time) -> u64 {
         self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
     }
 }
 
 /// The cost of the largest refused request whose alarm may be active during an operation. A request
 /// that would not fit raises the alarm, although it takes no space.
-pub(super) fn largest_refused(history: &History, operation: &Operation) -> u64 {
+fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let refused =
         history.operations.iter().filter(|it| it.outcome.as_ref().is_some_and(is_no_space_error));
     let is_disarmed =
@@ -64,13 +73,13 @@ pub(super) fn largest_refused(history: &History, operation: &Operation) -> u64 {
 }
 
 /// The smallest quota of the processes so far. An alarm outlasts the process that raised it.
-pub(super) fn quota_by(history: &History, at: Time) -> u64 {
+fn quota_by(history: &History, at: Time) -> u64 {
     let started = history.processes.iter().filter(|it| it.started < at);
     started.map(|it| it.settings.quota_bytes).min().unwrap_or(history.settings.quota_bytes)
 }
 
 /// Whether a client may have raised a NOSPACE alarm that was not disarmed before an operation.
-pub(super) fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
+fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
     history.operations.iter().any(|raise| {
         let Call::AlarmRaise(entry) = &raise.call else { return false };
         let disarms = |it: &Operation| {

@@ -86,6 +86,10 @@ impl Kv {
 }
 
 impl Workload for Kv {
+    fn endpoint(&self) -> Option<MemberIndex> {
+        self.via
+    }
+
     fn slots(&self) -> usize {
         self.clients
     }

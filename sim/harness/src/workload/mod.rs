@@ -114,15 +114,15 @@ pub const VIA_INDEX: &str = "via-index";
 pub trait Workload {
     /// How many slots it has.
     fn slots(&self) -> usize;
+
+    /// The only member that it calls, unless it may call any.
+    fn endpoint(&self) -> Option<MemberIndex> {
+        None
+    }
     /// Its requests per second, before and after a ramp, if it can be an open loop: `woken` sends
     /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free
     /// slot whenever a request is due.
     fn rates(&self) -> Option<(u64, u64)> {
-        None
-    }
-    /// The prefix of its keys, if some hold append-only lists such as `[3 1 4]`. Checkers treat no
-    /// other value as a list.
-    fn lists(&self) -> Option<&str> {
         None
     }
 

@@ -86,10 +86,7 @@ pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_1
         weather: streams.stream("weather"),
         trouble_per_10k,
         is_settling: false,
-        history: History {
-            lists: Vec::from_iter(workload.lists().map(str::to_owned)),
-            ..History::default()
-        },
+        history: History { ..History::default() },
     };
     stage.run(workload.as_mut(), operations);
     Play { history: stage.history, model: stage.model }

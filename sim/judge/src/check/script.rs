@@ -37,12 +37,11 @@ pub(crate) fn follower(at: u64, leader: u64) -> RaftState {
 }
 
 impl Script {
-    /// An empty history with three members, `n1` to `n3`. Any key may hold a list.
+    /// An empty history with three members, `n1` to `n3`.
     pub fn new() -> Script {
         let mut script = Script::default();
         script.history.members =
             ["n1", "n2", "n3"].map(|name| MemberName(name.to_owned())).to_vec();
-        script.history.lists = vec![String::new()];
         script
     }
 

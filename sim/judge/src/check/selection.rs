@@ -30,6 +30,16 @@ pub(super) fn needs_all_writes(checker: Checker) -> bool {
     )
 }
 
+/// Whether it checks a whole run, and not each of its stores.
+pub(super) fn is_across_stores(checker: Checker) -> bool {
+    matches!(checker, Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App)
+}
+
+/// Whether it has rules that only the raft log shows.
+pub(super) fn reads_log(checker: Checker) -> bool {
+    matches!(checker, Checker::Linearizability | Checker::Log | Checker::Raft | Checker::Membership)
+}
+
 /// The checkers to run, how long they may search, and the exemptions that they do not grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
@@ -82,12 +92,6 @@ impl Selection {
     /// The exemptions that are not granted.
     pub(super) fn withheld(&self) -> &[Exemption] {
         &self.withheld
-    }
-
-    /// Those of the selected checkers that pass a test.
-    pub(super) fn only(&self, is_selected: impl Fn(Checker) -> bool) -> Selection {
-        let checkers = self.checkers.iter().copied().filter(|it| is_selected(*it)).collect();
-        Selection { checkers, ..self.clone() }
     }
 
     /// The step budget of the linearizability search.

@@ -365,9 +365,10 @@ pub struct History {
     /// its member's WAL had then. Later entries may be lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forced_commit: Option<(Time, u64)>,
-    /// The key prefixes under which workloads keep append-only lists.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lists: Vec<String>,
+    /// The members of the `cluster` statement, which its clients have as their endpoints. `None` if
+    /// a client has all members as endpoints, as most workloads do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoints: Option<Vec<MemberIndex>>,
     /// The cluster's configuration.
     #[serde(default)]
     pub settings: Settings,

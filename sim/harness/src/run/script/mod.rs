@@ -91,6 +91,7 @@ impl Interpreter {
                     members.truncate(*runner.streams.stream("size").pick(&std::mem::take(sizes)));
                 }
                 self.create_cluster(runner, members, flags)?;
+                runner.history.endpoints = Some(runner.history.members.indices().collect());
             }
             Statement::Member { name, flags } => {
                 *flags = runner.draw_flags(flags, &[Target::Name(name.clone())]);

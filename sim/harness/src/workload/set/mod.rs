@@ -181,10 +181,6 @@ impl Workload for Sets {
         self.slots.len()
     }
 
-    fn lists(&self) -> Option<&str> {
-        Some(&self.prefix)
-    }
-
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.slots.len() {
             self.pace.rest(slot, clients);

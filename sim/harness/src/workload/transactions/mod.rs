@@ -225,10 +225,6 @@ impl Workload for Transactions {
         self.slots.len()
     }
 
-    fn lists(&self) -> Option<&str> {
-        matches!(self.written, Written::Lists).then_some(&self.prefix)
-    }
-
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.slots.len() {
             self.pace.rest(slot, clients);

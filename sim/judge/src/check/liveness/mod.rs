@@ -12,12 +12,13 @@ mod space;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_record::{Evidence, History, Operation, Rule, Time};
+use detsim_record::{History, Operation, Rule, Time};
 use detsim_spec::describe;
 
 pub(super) use self::excuses::{competing_change, excuse, slow_reader};
 pub(super) use self::space::SpaceEstimate;
 use crate::check::health::Needs;
+use crate::check::report::Evidence;
 use crate::check::{Health, Report};
 
 /// Something that a member owed a client, and did not deliver.

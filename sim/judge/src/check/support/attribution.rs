@@ -16,8 +16,8 @@ use detsim_spec::model::{Answer, Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
 use super::concurrency;
-use super::generations::{Owners, origin};
 use super::replay::Replay;
+use crate::check::stores::{Owners, origin};
 
 /// The oldest release whose permission checks were compared with the model. Earlier ones may make
 /// others.

@@ -12,75 +12,58 @@ use detsim_record::{
 use detsim_spec::outcomes::{Completion, completion};
 use detsim_spec::requests::puts;
 
-/// A history with the members' requests after its own operations.
-pub(in crate::check) struct Expanded {
-    pub history: History,
-    /// The internals, in which each log entry belongs to the member's request that it holds.
-    pub internals: Option<Internals>,
-    /// The client's operation behind each added one.
-    origins: Vec<OpId>,
+/// Adds the members' requests after a history's own operations, and gives them their log entries.
+/// Returns the client's operation behind each added one.
+pub(in crate::check) fn expand(
+    history: &mut History,
+    internals: Option<&mut Internals>,
+) -> Vec<OpId> {
+    let entrants = Entrants::of(history);
+    let mut added = Vec::new();
+    let mut origins = Vec::new();
+    for origin in &history.operations {
+        for (call, reply) in
+            requested(origin).into_iter().flat_map(|it| requests(&entrants, origin, it))
+        {
+            let id = OpId((history.operations.len() + added.len()) as u32);
+            let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
+            let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
+            added.push(Operation { id, call, outcome, ..*origin });
+            origins.push(origin.id);
+        }
+    }
+    link_entries(&mut added, &origins, internals);
+    history.operations.extend(added);
+    origins
 }
 
-impl Expanded {
-    /// `None` if no operation uses these services.
-    pub fn of(history: &History, internals: Option<&Internals>) -> Option<Expanded> {
-        let mut requested =
-            history.operations.iter().filter_map(|it| Some((it, requested(it)?))).peekable();
-        requested.peek()?;
-        let mut expanded = history.clone();
-        let (mut origins, entrants) = (Vec::new(), Entrants::of(history));
-        for (origin, requested) in requested {
-            for (call, reply) in requests(&entrants, origin, requested) {
-                let id = OpId(expanded.operations.len() as u32);
-                let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
-                let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
-                expanded.operations.push(Operation { id, call, outcome, ..*origin });
-                origins.push(origin.id);
-            }
-        }
-        let mut expanded = Expanded { history: expanded, internals: internals.cloned(), origins };
-        expanded.link_entries();
-        Some(expanded)
-    }
-
-    /// Makes the findings point at the clients' operations.
-    pub fn attribute(&self, report: &mut CheckReport) {
-        let own = self.history.operations.len() - self.origins.len();
-        for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
-            *op = (op.0 as usize).checked_sub(own).map_or(*op, |added| self.origins[added]);
+/// Gives each added write the entry that holds it. The entry of a withdrawal belongs to no
+/// client, who has gone by then. Entries without a match stay as they are, and are findings.
+fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mut Internals>) {
+    let mut by_key: BTreeMap<Blob, Vec<(&mut Operation, &OpId)>> = BTreeMap::new();
+    for (operation, origin) in added.iter_mut().zip(origins) {
+        if let Some(key) = contended(&operation.call).cloned() {
+            by_key.entry(key).or_default().push((operation, origin));
         }
     }
-
-    /// Gives each added write the entry that holds it. The entry of a withdrawal belongs to no
-    /// client, who has gone by then. Entries without a match stay as they are, and are findings.
-    fn link_entries(&mut self) {
-        let own = self.history.operations.len() - self.origins.len();
-        let added = self.history.operations[own..].iter_mut().zip(&self.origins);
-        let mut by_key: BTreeMap<Blob, Vec<(&mut Operation, &OpId)>> = BTreeMap::new();
-        for (operation, origin) in added {
-            if let Some(key) = contended(&operation.call).cloned() {
-                by_key.entry(key).or_default().push((operation, origin));
-            }
-        }
-        // A withdrawal looks like a resignation, and must not take the place of one that is logged.
-        let entries = self.internals.iter_mut().flat_map(|it| &mut it.committed);
-        let (owned, withdrawals): (Vec<_>, Vec<_>) = entries.partition(|it| it.op.is_some());
-        for entry in owned.into_iter().chain(withdrawals) {
-            let Command::Client(logged) = &entry.command else { continue };
-            let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
-                continue;
-            };
-            let last = |fits: fn(&Call, &Call) -> bool| {
-                free.iter().rposition(|(operation, origin)| {
-                    entry.op.map_or(operation.invoked <= entry.at, |op| op == **origin)
-                        && fits(logged, &operation.call)
-                })
-            };
-            // A request for any create revision can still take a later entry.
-            if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
-                let (operation, _) = free.remove(found);
-                (operation.call, entry.op) = (logged.clone(), Some(operation.id));
-            }
+    // A withdrawal looks like a resignation, and must not take the place of one that is logged.
+    let entries = internals.into_iter().flat_map(|it| &mut it.committed);
+    let (owned, withdrawals): (Vec<_>, Vec<_>) = entries.partition(|it| it.op.is_some());
+    for entry in owned.into_iter().chain(withdrawals) {
+        let Command::Client(logged) = &entry.command else { continue };
+        let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
+            continue;
+        };
+        let last = |fits: fn(&Call, &Call) -> bool| {
+            free.iter().rposition(|(operation, origin)| {
+                entry.op.map_or(operation.invoked <= entry.at, |op| op == **origin)
+                    && fits(logged, &operation.call)
+            })
+        };
+        // A request for any create revision can still take a later entry.
+        if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
+            let (operation, _) = free.remove(found);
+            (operation.call, entry.op) = (logged.clone(), Some(operation.id));
         }
     }
 }

@@ -3,22 +3,20 @@
 use detsim_record::{
     Blob, Body, Call, Command, ConcurrencyCall, History, Internals, Operation, Target,
 };
-
-use super::concurrency::{Expanded, oldest, requested};
-use super::generations::generations;
-use super::replay::Replay;
 use detsim_spec::model::Model;
+
+use super::concurrency::{oldest, requested};
+use super::replay::Replay;
+use crate::check::stores::{self, View};
 
 /// Whether a `Lock` call succeeded when its turn had come, but with a key that had been deleted and
 /// created again while it waited.
 pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Operation) -> bool {
-    let expanded = Expanded::of(history, Some(log));
-    let Some(Expanded { history, internals: Some(log), .. }) = &expanded else { return false };
-    if history.restored.is_empty() {
-        return is_in_log(history, log, lock);
-    }
-    let clusters = generations(history, Some(log));
-    clusters.iter().any(|it| it.single_log().is_ok_and(|log| is_in_log(it.whole(), log, lock)))
+    let run = View::of(history, Some(log));
+    stores::split(&run, None).iter().filter(|store| store.has_served(lock.id)).any(|store| {
+        let View { history, internals } = store.effects();
+        internals.as_ref().is_some_and(|log| is_in_log(history, log, lock))
+    })
 }
 
 fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {

@@ -12,9 +12,9 @@ use detsim_spec::outcomes::had_no_effect;
 use crate::check::health::Health;
 use crate::check::safety::linearizability::Timeline;
 use crate::check::safety::monitoring::roles;
+use crate::check::stores::may_have_ttl;
 use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::floors::Floors;
-use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
 
 /// The evidence about one cluster.

@@ -13,13 +13,13 @@ mod owners;
 mod waits;
 
 use detsim_record::{CheckReport, History, Operation, Rule};
+use detsim_spec::describe;
+use detsim_spec::errors::{applies, bare, error_of};
 
 pub(in crate::check) use self::known::Known;
 use self::waits::Waits;
-use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
-use detsim_spec::describe;
-use detsim_spec::errors::{applies, bare, error_of};
+use crate::check::{Checker, Store};
 
 /// Why an answer fits no state, as a clause.
 type Fit = Result<(), String>;
@@ -34,8 +34,9 @@ macro_rules! require {
 }
 use require;
 
-/// Checks the answers in a cluster's own history.
-pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckReport {
+/// Checks the answers that a store has given.
+pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckReport {
+    let history = known.history;
     let mut report = Report::new(Checker::Answers);
     let mut judge = |rule, operation: &Operation, fit: Fit| {
         report.count(&[rule], 1);
@@ -45,7 +46,7 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
         }
     };
     let mut waits = Waits::new(known);
-    for operation in &history.operations {
+    for operation in history.operations.iter().filter(|it| store.has_served(it.id)) {
         if let Some(reply) = operation.reply() {
             judge(Rule::WrongField, operation, fields::check(known, operation, reply));
         } else if let Some(text) = error_of(operation).map(bare)
@@ -95,7 +96,7 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
         }
     }
     if known.log.is_none() {
-        owners::check(known.history, &mut report);
+        owners::check(history, &mut report);
     }
     report.summarize(Rule::WrongField, "responses checked field by field");
     report.summarize(Rule::FalseError, "errors checked for what they assert");

@@ -34,7 +34,7 @@ use self::life::{End, Life};
 use self::terms::Terms;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::limits::may_have_ttl;
+use crate::check::stores::may_have_ttl;
 use crate::check::support::progress::Progress;
 use crate::check::support::writes::Writes;
 use crate::check::{Checker, obligations};

@@ -20,7 +20,7 @@ use detsim_record::{
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::support::generations::{Generation, Owners, origin};
+use crate::check::stores::{Owners, Store, origin};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas::hashed_at;
 use detsim_spec::deadlines::TIMER_DELAY;
@@ -31,7 +31,7 @@ use detsim_spec::model::{Change, Model};
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
-    (generations, timelines): (&[Generation], &[Option<&Timeline>]),
+    (stores, timelines): (&[Store<'_>], &[Option<&Timeline>]),
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
     let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?.0)));
@@ -49,14 +49,14 @@ pub(in crate::check) fn check(
     }
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
-        held(history, restored.saved, from, generations, &mut report);
+        held(history, restored.saved, from, stores, &mut report);
         if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
             content(history, restored, timeline, &mut report);
         }
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
-        given_again(generations, timelines, &mut report);
+        given_again(stores, timelines, &mut report);
         watches::check(history, &owners, timelines, &mut report);
         shared(history, &owners, &mut report);
         hashes(history, &owners, &mut report);
@@ -83,11 +83,11 @@ fn stale(
     revision: i64,
     report: &mut Report,
 ) {
-    let generation = owners.generation(save);
+    let generation = owners.operation(save);
     let reported = history.operations.iter().filter(|operation| {
         operation.member == save.member
             && operation.precedes(save)
-            && owners.generation(operation) == generation
+            && owners.operation(operation) == generation
     });
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));
     if let Some((newest, earlier)) = newest.max_by_key(|(newest, _)| *newest)
@@ -131,7 +131,7 @@ fn stale_file(
             .operations
             .iter()
             .filter(|it| it.member == process.member && it.completed.after(TIMER_DELAY) < began);
-        own.filter(|it| owners.generation(it) == owners.generation(save))
+        own.filter(|it| owners.operation(it) == owners.operation(save))
             .filter_map(reported_revision)
             .max()
     };
@@ -212,18 +212,17 @@ fn held(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
-    generations: &[Generation],
+    stores: &[Store<'_>],
     report: &mut Report,
 ) {
     let save = &history.operations[op.0 as usize];
     let Some((revision, _)) = saved(save) else { return };
     let no_log = "no raft log was recorded to compare them with";
     let known = from.ok_or(no_log).and_then(|(parent, index)| {
-        let is_known = |it: &&Generation| it.unknown.is_none() && it.whole_internals().is_some();
-        let generation = generations.get(parent).filter(is_known).ok_or(no_log)?;
-        let log = generation.source_log(op)?;
-        let entries = log.committed.get(..(generation.shift + index) as usize).ok_or(no_log)?;
-        Ok((generation.whole(), log, entries))
+        let source = stores.get(parent).filter(|store| store.unknown.is_none()).ok_or(no_log)?;
+        let log = source.source_log(op)?;
+        let entries = log.committed.get(..(source.shift + index) as usize).ok_or(no_log)?;
+        Ok((&*source.effects().history, log, entries))
     });
     let (whole, log, entries) = match known {
         Ok(known) => known,
@@ -297,7 +296,7 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
             (&operation.call, &reply.body)
             && let Some(hash_revision) = hashed_at(*requested, &reply.body)
         {
-            let key = (owners.generation(operation), hash_revision, *compact_revision);
+            let key = (owners.operation(operation), hash_revision, *compact_revision);
             reported.entry(key).or_insert((*hash, operation));
         }
     }
@@ -350,7 +349,7 @@ struct ReportedRevision<'a> {
 fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
     let reported = |operation, at, revision| {
-        let generation = owners.generation(operation);
+        let generation = owners.operation(operation);
         ReportedRevision { at, client: operation.client, generation, revision, operation }
     };
     for operation in &history.operations {
@@ -362,6 +361,7 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
         let operation = &history.operations[watched.op.0 as usize];
         all.push(reported(operation, watched.at, watched.message.revision));
     }
+    all.retain(|reported| reported.generation <= history.restored.len());
     all.sort_by_cached_key(|reported| reported.at);
     let mut newest: BTreeMap<ClientId, &ReportedRevision<'_>> = BTreeMap::new();
     let (mut carrying, mut found) = (Vec::new(), Vec::new());
@@ -399,9 +399,11 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// A restored cluster must not reissue a fencing token to another contender, since tokens guard
 /// external resources.
-fn given_again(generations: &[Generation], timelines: &[Option<&Timeline>], report: &mut Report) {
+fn given_again(stores: &[Store<'_>], timelines: &[Option<&Timeline>], report: &mut Report) {
     let mut given = BTreeMap::new();
-    for (generation, timeline) in generations.iter().zip(timelines) {
+    for (generation, timeline) in
+        stores.iter().zip(timelines).take(stores[0].calls.history.restored.len() + 1)
+    {
         let Some(timeline) = timeline else { continue };
         for Change { kv, .. } in timeline.model.changes().iter().filter(|it| it.kv.version == 1) {
             // etcd's recipe names a contender's key after its lock or election, and its lease.
@@ -418,7 +420,11 @@ fn given_again(generations: &[Generation], timelines: &[Option<&Timeline>], repo
                     kv.key
                 );
                 let shown = [earlier, generation].map(|it| {
-                    it.own.operations.iter().find(|it| reported_revision(it) >= Some(token))
+                    it.calls
+                        .history
+                        .operations
+                        .iter()
+                        .find(|it| reported_revision(it) >= Some(token))
                 });
                 let shown = Vec::from_iter(shown.into_iter().flatten());
                 report.find(Rule::TokenGivenAgain, Evidence::of(&shown), text);

@@ -11,7 +11,7 @@ use detsim_spec::watches::{delivered_up_to, position, responses};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::restores::Timeline;
-use crate::check::support::generations::{Owners, begun_at};
+use crate::check::stores::{Owners, begun_at};
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
@@ -32,7 +32,7 @@ pub(super) fn check(
     let mut carried = 0;
     let mut refused = 0;
     for operation in &history.operations {
-        let cursor = |known| Cursor { known, generation: owners.generation(operation), operation };
+        let cursor = |known| Cursor { known, generation: owners.operation(operation), operation };
         if let (Call::Range(list), Some(reply)) = (&operation.call, operation.reply()) {
             cursors.insert(
                 (operation.client, &list.key, &list.range_end),
@@ -43,7 +43,7 @@ pub(super) fn check(
         else {
             continue;
         };
-        let generation = owners.generation(operation);
+        let generation = owners.operation(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
         let before = cursors.insert(who, cursor(position(watch, messages)));
         let before =

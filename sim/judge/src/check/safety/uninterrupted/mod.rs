@@ -14,17 +14,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::check::stores::{self, Store, View};
 use detsim_record::{
-    Applied, Call, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, RunRecord, Time,
+    Applied, Call, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule, RunRecord,
+    Time, words,
 };
-use detsim_record::{Rule, words};
-
-use self::keys::Touched;
-use crate::check::support::generations::{self, Owners};
-use crate::check::support::replay::Replay;
-use crate::check::white_box::replicas;
 use detsim_spec::describe;
 use detsim_spec::model::Model;
+
+use self::keys::Touched;
+use crate::check::stores::Owners;
+use crate::check::support::replay::Replay;
+use crate::check::white_box::replicas;
 
 /// The checker name in findings.
 pub const NAME: &str = "uninterrupted";
@@ -48,16 +49,11 @@ impl<'a> Uninterrupted<'a> {
             let key = (owners.member(it.member, it.at), it.cluster, it.index);
             applied.entry(key).or_insert(*it);
         }
-        let models = if history.restored.is_empty() {
-            vec![model(record, internals)]
-        } else {
-            let generations = generations::generations(history, Some(internals));
-            let known = generations.iter().map(|generation| {
-                let whole = generation.whole_internals().filter(|_| generation.unknown.is_none());
-                whole.and_then(|internals| model(record, internals))
-            });
-            known.collect()
+        let run = View::of(history, Some(internals));
+        let known = |store: &Store<'_>| {
+            model(record, store.effects().internals.as_deref().filter(|_| store.unknown.is_none())?)
         };
+        let models = stores::split(&run, None).iter().map(known).collect();
         Uninterrupted { record, models, applied }
     }
 
@@ -197,7 +193,7 @@ impl<'a> Uninterrupted<'a> {
         let of_this = self.applied.iter().filter(|(key, it)| key.0 == generation && it.at < until);
         let reached = of_this.map(|(_, it)| it.revision).max();
         let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
-        let begun = generations::begun_at(&self.record.history, generation);
+        let begun = stores::begun_at(&self.record.history, generation);
         if let Some(reached) = reached {
             return Some((generation, reached.max(begun?)));
         }
@@ -206,7 +202,7 @@ impl<'a> Uninterrupted<'a> {
         if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
             return None;
         }
-        let saved = begun?.min(generations::begun_at(&other.history, generation)?);
+        let saved = begun?.min(stores::begun_at(&other.history, generation)?);
         let (parent, reached) = self.floor(other, before, until)?;
         Some((parent, reached.min(saved)))
     }

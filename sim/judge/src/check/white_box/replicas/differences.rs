@@ -8,10 +8,10 @@ use detsim_record::{
     Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
     MemberEntry, MemberIndex, Sample, Time,
 };
-
-use crate::check::support::limits::may_have_ttl;
 use detsim_spec::describe;
 use detsim_spec::model::Model;
+
+use crate::check::stores::may_have_ttl;
 
 /// A difference between a member's sampled state and the model.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -25,7 +25,7 @@ use self::changes::Changes;
 use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::support::parts::end_calls;
+use crate::check::stores::end_calls;
 use crate::check::support::real_time::HighestRevisions;
 
 /// A violated rule, and what is wrong with the call.

@@ -3,10 +3,49 @@
 
 use std::ops::RangeInclusive;
 
+use super::Store;
 use detsim_record::{History, Internals, Time};
 
+/// A run in which `--force-new-cluster` may have discarded committed entries, or reused a term.
+pub(in crate::check) struct Forced {
+    /// From then on, its log and its terms are not those of one cluster.
+    pub since: Time,
+    at_risk: Option<RangeInclusive<Time>>,
+}
+
+impl Forced {
+    pub fn of(history: &History, internals: &Internals) -> Option<Forced> {
+        let at_risk = period_at_risk(history, internals);
+        let since = at_risk.as_ref().map(|period| *period.start()).or(internals.discarded);
+        let since = since.into_iter().chain(reused_term(history, internals)).min()?;
+        Some(Forced { since, at_risk })
+    }
+
+    /// Takes the responses and events that may reflect lost entries out of a store's effects. Those
+    /// writes may then have taken effect or not. That they were answered in time stays true.
+    pub(super) fn apply(&self, store: &mut Store<'_>) {
+        let history = store.effects_mut().history.to_mut();
+        let is_at_risk = |sent: Time, answered: Time| {
+            self.at_risk
+                .as_ref()
+                .is_some_and(|period| sent < *period.end() && *period.start() <= answered)
+        };
+        for operation in
+            history.operations.iter_mut().filter(|it| is_at_risk(it.invoked, it.completed))
+        {
+            operation.completed = Time::NEVER;
+            operation.outcome = None;
+        }
+        history
+            .watched
+            .retain(|it| !is_at_risk(history.operations[it.op.0 as usize].invoked, it.at));
+        store.calls.internals = None;
+        store.is_partial = true;
+    }
+}
+
 /// From when the first entry existed that may be lost, until the cluster was forced.
-pub fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
+fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
     let (forced, commit) = history.forced_commit?;
     let applied = internals.committed.iter().filter(|it| it.index > commit).map(|it| it.at);
     let synced = internals.syncs.iter().filter(|it| it.last.1 > commit).map(|it| it.at);
@@ -15,7 +54,7 @@ pub fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeI
 
 /// When a member was forced that then led a term again, which another member had led while it was
 /// away. Raft's guarantees hold within each of the two clusters, but not between them.
-pub fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
+fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
     let mut forced = history.facts().processes.forced();
     let reusing = forced.find(|up| {
         let all = history.facts().leaderships(&internals.raft);
@@ -28,22 +67,9 @@ pub fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
     reusing.map(|up| up.from)
 }
 
-/// A history without the responses and events that may reflect the entries of a period. Its writes
-/// may then have taken effect or not.
-pub fn without_responses(history: &History, period: &RangeInclusive<Time>) -> History {
-    let mut rest = history.clone();
-    let is_at_risk =
-        |sent: Time, answered: Time| sent < *period.end() && *period.start() <= answered;
-    for operation in rest.operations.iter_mut().filter(|it| is_at_risk(it.invoked, it.completed)) {
-        (operation.completed, operation.outcome) = (Time::NEVER, None);
-    }
-    rest.watched.retain(|it| !is_at_risk(history.operations[it.op.0 as usize].invoked, it.at));
-    rest
-}
-
 /// What stays true of the members although their log was rewritten: terms, roles and leaders. It is
 /// as much as a real server shows whose WAL cannot be read.
-pub fn without_log(internals: &Internals) -> Internals {
+pub(super) fn without_log(internals: &Internals) -> Internals {
     let installs = internals.installs.iter().copied().chain(internals.loads()).collect();
     Internals {
         raft: internals.raft.clone(),

@@ -1,20 +1,22 @@
 //! Handles runs whose members have different limits, such as `--max-txn-ops`. The model has one set
 //! of limits, so operations that a member answered by another limit are rewritten for the model.
 
+use super::Store;
+use super::view::blank;
 use detsim_record::{Body, Call, History, Operation, Outcome};
 use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
-/// The history as it would be if every process had the model's limits; `None` if it is the same.
-/// Operations keep their numbers.
-pub(in crate::check) fn under_common_limits(history: &History) -> Option<History> {
-    let mut common = None;
-    for operation in history.operations.iter().filter_map(|it| translated(history, it)) {
-        let (common, index) = (common.get_or_insert_with(|| history.clone()), operation.id.0);
-        common.operations[index as usize] = operation;
+/// Makes a store's effects what they would be if every process had the model's limits.
+pub(super) fn unify(store: &mut Store<'_>) {
+    let history = &store.effects().history;
+    for operation in
+        Vec::from_iter(history.operations.iter().filter_map(|it| translated(history, it)))
+    {
+        let index = operation.id.0 as usize;
+        store.effects_mut().history.to_mut().operations[index] = operation;
     }
-    common
 }
 
 /// What the model gets in place of an operation that its process has answered by its own limit.
@@ -24,11 +26,9 @@ fn translated(history: &History, operation: &Operation) -> Option<Operation> {
         (call, Completion::Refused(Refusal::TooManyOps)) => {
             let own = own().filter(|it| it.max_txn_ops < history.settings.max_txn_ops)?;
             let is_right = Model::new(own).refusals(call).contains(&Refusal::TooManyOps);
-            is_right.then(|| Operation {
-                call: Call::Status,
-                outcome: Some(Outcome::Fail(ELSEWHERE.to_owned())),
-                ..operation.clone()
-            })
+            let mut blanked = is_right.then(|| operation.clone())?;
+            blank(&mut blanked);
+            Some(blanked)
         }
         (&Call::LeaseGrant { ttl_s: requested, .. }, Completion::Answered(reply)) => {
             let Body::LeaseGrant { id, ttl_s: granted } = reply.body else { return None };

@@ -1,0 +1,188 @@
+//! Gives a restored cluster its initial state.
+//!
+//! The writes that precede the snapshot in the log of its source are put before the new cluster's
+//! own log and history. Later writes are rightly lost. Without both logs, the cluster begins with
+//! the snapshot's recorded content instead.
+
+use std::collections::BTreeMap;
+
+use super::owners::identity;
+use super::{Owners, Store, View};
+use detsim_record::{
+    Applied, Body, Call, CheckReport, Command, Committed, Header, History, Internals, MemberIndex,
+    OpId, Operation, Outcome, Reply, Restored, Sample, StatusSample, Time,
+};
+use detsim_spec::errors::ELSEWHERE;
+use detsim_spec::model::bumped_revision;
+use detsim_spec::outcomes::had_no_effect;
+
+use crate::check::support::attribution::{doubt, uses_authentication};
+use crate::check::support::floors::Floors;
+
+/// `source` is the store whose snapshot was restored, with the last index that the snapshot holds.
+pub(super) fn begin(
+    history: &History,
+    store: &mut Store<'_>,
+    restored: &Restored,
+    source: Option<(&Store<'_>, u64)>,
+) {
+    let inherited = match source {
+        Some((source, index)) => inherit(history, store, restored, source, index),
+        None => Err("the source cluster of its snapshot is unknown".to_owned()),
+    };
+    if inherited.is_err() && restored.content.is_some() {
+        let source = source.map(|(source, _)| &*source.effects().history);
+        store.effects = Some(from_content(history, store, restored, source));
+    } else {
+        store.unknown = inherited.err();
+    }
+}
+
+/// The cluster that a snapshot was taken from, and the last index of its log whose effects the
+/// snapshot holds.
+pub(in crate::check) fn origin(
+    history: &History,
+    restored: &Restored,
+    owners: &Owners<'_>,
+) -> Option<(usize, u64)> {
+    let saved = history.operations.get(restored.saved.0 as usize)?;
+    let Body::Snapshot { index, .. } = saved.reply()?.body else { return None };
+    Some((owners.operation(saved), index))
+}
+
+/// The revision that a restored cluster began at.
+pub(in crate::check) fn begun_at(history: &History, generation: usize) -> Option<i64> {
+    let restored = history.restored.get(generation.checked_sub(1)?)?;
+    let saved = history.operations.get(restored.saved.0 as usize)?;
+    let Body::Snapshot { revision, .. } = saved.reply()?.body else { return None };
+    Some(bumped_revision(revision, restored.bumped))
+}
+
+/// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster.
+fn inherit(
+    history: &History,
+    store: &mut Store<'_>,
+    restored: &Restored,
+    parent: &Store<'_>,
+    index: u64,
+) -> Result<(), String> {
+    if let Some(unknown) = &parent.unknown {
+        return Err(unknown.clone());
+    }
+    if parent.effects().history.origin.is_some() {
+        return Err("the log of its source cluster does not begin with an empty store".to_owned());
+    }
+    let Some(own) = store.calls.internals.as_deref() else {
+        return Err("no raft log of its initial state was recorded".to_owned());
+    };
+    let old = parent.source_log(restored.saved)?;
+    if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
+        return Err("the WAL does not show who changed its users and roles".to_owned());
+    }
+    if own.is_inferred && own.committed.is_empty() {
+        return Err("its own log is not known".to_owned());
+    }
+    let shift = parent.shift + index;
+    if old.committed.len() < shift as usize {
+        return Err(format!(
+            "only {} entries of its source cluster's log are known",
+            old.committed.len()
+        ));
+    }
+    let cluster = own.committed.first().map_or(0, |entry| entry.cluster);
+    let held = &old.committed[..shift as usize];
+    let mut committed: Vec<Committed> =
+        held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
+    let begins = Command::Restored {
+        bumped: restored.bumped,
+        size_bytes: snapshot_bytes(history, restored),
+    };
+    committed.extend(own.committed.iter().map(|entry| Committed {
+        index: shift + entry.index,
+        command: if entry.index == 1 { begins.clone() } else { entry.command.clone() },
+        ..entry.clone()
+    }));
+    let old_states = old.applied.iter().filter(|applied| applied.index <= shift);
+    let mut applied: Vec<Applied> =
+        old_states.map(|applied| Applied { cluster, ..*applied }).collect();
+    let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
+    applied.extend(own.applied.iter().map(shifted));
+    // A new member that still waits for its first snapshot has inherited nothing. It may well run
+    // on the host of a founder.
+    let samples = own.samples.iter().filter(|it| it.index > 0);
+    let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
+    let statuses =
+        own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
+    let mut whole = History::clone(&store.calls.history);
+    let writes = held.iter().filter_map(|entry| entry.op);
+    // Who made a write follows from the logins before it, which no entry names.
+    let last = writes.clone().map(|op| history.operations[op.0 as usize].invoked).max();
+    let is_login = |it: &&Operation| {
+        matches!(it.call, Call::Authenticate { .. }) && Some(it.completed) <= last
+    };
+    let logins = parent.effects().history.operations.iter().filter(is_login).map(|it| it.id);
+    for op in writes.chain(logins) {
+        let mut operation = history.operations[op.0 as usize].clone();
+        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
+            reply.header.cluster_id = cluster;
+        }
+        whole.operations[op.0 as usize] = operation;
+    }
+    store.effects = Some(View::owned(
+        whole,
+        Some(Internals { committed, applied, samples, statuses, ..own.clone() }),
+    ));
+    store.shift = shift;
+    Ok(())
+}
+
+fn snapshot_bytes(history: &History, restored: &Restored) -> u64 {
+    match history.operations[restored.saved.0 as usize].reply().map(|it| &it.body) {
+        Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
+        _ => 0,
+    }
+}
+
+/// A restored cluster's history and log, beginning with the content of its snapshot. Users and
+/// roles are those that the `source` cluster was given before the snapshot was saved.
+fn from_content<'a>(
+    history: &History,
+    store: &Store<'_>,
+    restored: &Restored,
+    source: Option<&History>,
+) -> View<'a> {
+    let mut whole =
+        History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
+    let save = &history.operations[restored.saved.0 as usize];
+    let cluster_id = store.calls.history.operations.iter().find_map(identity).unwrap_or(0);
+    let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
+    for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
+        let is_applied = operation.completion() < applied
+            || operation.member == save.member && operation.precedes(save);
+        let outcome = match (&operation.call, operation.reply()) {
+            (Call::Auth(it), Some(_)) if !it.is_read() && !is_applied => {
+                Outcome::Unknown(ELSEWHERE.to_owned())
+            }
+            (Call::Auth(it), _) if it.is_read() => continue,
+            (Call::Auth(_) | Call::Authenticate { .. }, Some(reply)) => Outcome::Ok(Reply {
+                header: Header { cluster_id, revision: 0, ..reply.header },
+                body: reply.body.clone(),
+            }),
+            (Call::Auth(_), None) if !had_no_effect(operation) => {
+                Outcome::Unknown(ELSEWHERE.to_owned())
+            }
+            _ => continue,
+        };
+        whole.operations[operation.id.0 as usize] =
+            Operation { outcome: Some(outcome), ..operation.clone() };
+    }
+    if source.is_none() {
+        whole.imported = whole.preexisting();
+    }
+    let mut internals = store.calls.internals.as_deref().cloned();
+    if let Some(first) = internals.as_mut().and_then(|it| it.committed.first_mut()) {
+        first.command =
+            Command::Restored { bumped: 0, size_bytes: snapshot_bytes(history, restored) };
+    }
+    View::owned(whole, internals)
+}

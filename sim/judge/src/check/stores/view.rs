@@ -1,0 +1,122 @@
+//! A history with the internals that belong to it, and the parts that can be cut out of both.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use detsim_record::{Call, History, Internals, MemberIndex, Operation, Outcome, Time};
+use detsim_spec::errors::ELSEWHERE;
+
+use super::Owners;
+
+/// A history, with the members' internals if they were recorded.
+#[derive(Clone, Debug)]
+pub(in crate::check) struct View<'a> {
+    pub history: Cow<'a, History>,
+    pub internals: Option<Cow<'a, Internals>>,
+}
+
+impl<'a> View<'a> {
+    pub fn of(history: &'a History, internals: Option<&'a Internals>) -> View<'a> {
+        View { history: Cow::Borrowed(history), internals: internals.map(Cow::Borrowed) }
+    }
+
+    pub(super) fn owned(history: History, internals: Option<Internals>) -> View<'a> {
+        View { history: Cow::Owned(history), internals: internals.map(Cow::Owned) }
+    }
+
+    pub(super) fn borrowed(&self) -> View<'_> {
+        View::of(&self.history, self.internals.as_deref())
+    }
+
+    /// The run as if it had ended just before a time.
+    pub fn before(&self, end: Time) -> View<'a> {
+        let mut history = end_calls(&self.history, end);
+        history.restored.retain(|it| it.entered.iter().any(|(_, at)| *at < end));
+        history.quiet_periods.retain(|it| it.until < end);
+        history.waits.retain(|it| it.until < end);
+        history.healed = None;
+        history.ended = end;
+        let internals = self.internals.as_deref().map(|all| {
+            let mut early = observations(all, |_, at| at < end);
+            early.committed.retain(|entry| entry.at < end);
+            early.samples.retain(|sample| sample.at < end);
+            early.discarded.take_if(|at| end <= *at);
+            early
+        });
+        View::owned(history, internals)
+    }
+
+    /// What one store has served and done.
+    pub(super) fn of_store(&self, owners: &Owners<'_>, number: usize) -> View<'a> {
+        let all = &*self.history;
+        let is_member = |member, at| owners.member(member, at) == number;
+        let mut own = all.clone();
+        for operation in &mut own.operations {
+            if owners.operation(operation) != number || owners.is_nobodys(operation) {
+                blank(operation);
+            }
+        }
+        own.watched.retain(|it| owners.operation(&all.operations[it.op.0 as usize]) == number);
+        own.survivors.retain(|member| is_member(*member, all.ended));
+        if own.survivors.is_empty() && !all.survivors.is_empty() {
+            own.healed = None;
+        }
+        for period in &mut own.quiet_periods {
+            period.survivors.retain(|member| is_member(*member, period.until));
+        }
+        let internals = self.internals.as_deref().map(|internals| {
+            let mut own = observations(internals, is_member);
+            // Independent clusters have different IDs. A restored one need not.
+            let others = internals.raft.iter().filter(|it| owners.store(it.member, 0) != number);
+            let others = BTreeSet::from_iter(others.map(|state| state.cluster));
+            let is_restored = (1..=all.restored.len()).contains(&number);
+            let is_own = |generation, cluster| match is_restored {
+                true => generation == number,
+                false => generation == 0 && !others.contains(&cluster),
+            };
+            own.committed.retain(|entry| is_own(entry.generation, entry.cluster));
+            own.samples.retain(|sample| is_own(sample.generation, sample.cluster));
+            own
+        });
+        View::owned(own, internals)
+    }
+}
+
+/// The internals with only those observations of members that pass a test of member and time.
+fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) -> Internals {
+    let mut kept = all.clone();
+    kept.applied.retain(|it| is_kept(it.member, it.at));
+    kept.raft.retain(|it| is_kept(it.member, it.at));
+    kept.votes.retain(|it| is_kept(it.member, it.at));
+    kept.facts.retain(|it| is_kept(it.member, it.at));
+    kept.measured.retain(|it| is_kept(it.member, it.at));
+    kept.flags.retain(|it| is_kept(it.member, it.at));
+    kept.statuses.retain(|it| is_kept(it.member, it.at));
+    kept.syncs.retain(|it| is_kept(it.member, it.at));
+    kept.repairs.retain(|it| is_kept(it.member, it.at));
+    kept.applied.shrink_to_fit();
+    kept.facts.shrink_to_fit();
+    kept
+}
+
+/// Replaces an operation with one that no checker looks at. It takes no time, or a watch that has
+/// ended with a restore would be a call that hung.
+pub(super) fn blank(operation: &mut Operation) {
+    operation.call = Call::Status;
+    operation.completed = operation.invoked;
+    operation.outcome = Some(Outcome::Fail(ELSEWHERE.to_owned()));
+}
+
+/// A history in which no call gets a response from a time on. Operations keep their numbers.
+pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
+    let mut history = history.clone();
+    for operation in history.operations.iter_mut().filter(|it| end <= it.completed) {
+        operation.completed = Time::NEVER;
+        operation.outcome = None;
+        if end < operation.invoked {
+            operation.call = Call::Status;
+        }
+    }
+    history.watched.retain(|it| it.at < end);
+    history
+}

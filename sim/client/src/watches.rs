@@ -36,6 +36,8 @@ pub(super) struct WatchStream {
     is_shared: bool,
     /// If the member chooses the IDs, as for etcd's own client: those that it has told.
     told_ids: Option<BTreeMap<OpId, i64>>,
+    /// The watches that have left it, by ID. Later responses to them are still recorded.
+    left: BTreeMap<i64, OpId>,
     /// The member closes the stream when it has been leaderless for too long.
     requires_leader: bool,
     /// Watches whose create request is unanswered, in order; some may have ended since.
@@ -64,6 +66,8 @@ impl WatchStream {
     /// Removes a watch. Returns whether others are left.
     pub fn leave(&mut self, op: OpId) -> bool {
         self.watches.remove(&op);
+        let id = self.id(op).filter(|_| !self.unanswered.contains(&op));
+        self.left.extend(id.map(|id| (id, op)));
         self.told_ids.as_mut().map(|ids| ids.remove(&op));
         !self.watches.is_empty()
     }
@@ -226,10 +230,15 @@ impl Clients {
         let watches = self.recipients(name, &response);
         let now = sockets.now();
         let stream = self.stream(name).expect("it has just received this");
+        let late = stream.left.get(&response.watch_id).copied();
         if response.created && stream.answered(&response) {
             sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
         }
         watches.iter().for_each(|op| self.kept.add(*op, || response.encode_to_vec()));
+        if let Some(op) = late {
+            self.events
+                .push_back(ClientEvent::Watched(op, convert::watch_message(response.clone())));
+        }
         let header = convert::header(response.header);
         let has_ended = response.canceled;
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());

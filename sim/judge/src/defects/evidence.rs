@@ -335,6 +335,20 @@ impl<'a> Case<'a> {
         self.received().flat_map(|it| it.message.events.iter().map(|event| event.kv.mod_revision))
     }
 
+    /// Whether a watch got nothing but further notices of a compaction after its first, and its
+    /// member had more watches than it lets catch up at once.
+    pub fn compaction_was_told_again(&self) -> bool {
+        let Some((own, _)) = self.watch() else { return false };
+        let beside =
+            self.earlier().filter(|it| it.member == own.member && own.invoked <= it.completed);
+        let watches = beside.filter(|it| matches!(it.call, Call::Watch(_))).count();
+        let mut late = self.received().skip_while(|it| !it.message.canceled);
+        watches >= self.run.history.settings.watchers_per_sync as usize
+            && late.next().is_some_and(|first| first.message.compact_revision > 0)
+            && late.all(|it| it.message.canceled && it.message.events.is_empty())
+            && self.has_message(|it| it.message.compact_revision > 0)
+    }
+
     pub fn watch_repeats_an_event(&self) -> bool {
         let mut seen = std::collections::BTreeSet::new();
         let mut events = self.received().flat_map(|it| it.message.events.iter());

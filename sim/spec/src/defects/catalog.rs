@@ -147,6 +147,14 @@ pub const DEFECTS: &[Defect] = &[
         workaround: Some(Avoid("negative-revision")),
     },
     Defect {
+        name: "21174",
+        what: "a watch is told several times that its revision is compacted, if more watches are \
+               behind than a member serves at once (etcd-io/etcd#21174)",
+        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+    },
+    Defect {
         name: "21671",
         what: "a leader that is held up refuses a keep-alive with the status code Unknown \
                (etcd-io/etcd#21671)",

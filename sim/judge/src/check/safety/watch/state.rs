@@ -30,6 +30,8 @@ enum WatchPhase {
     Open,
     /// The watch was cancelled.
     Cancelled,
+    /// The member has also confirmed the client's own cancellation, which followed.
+    Closed,
 }
 
 /// What one watch has received, and must receive next.
@@ -92,6 +94,12 @@ fn earlier<'t>(
 /// Whether the watches were imported, which shows in their first message.
 fn has_imported_watches(history: &History) -> bool {
     history.watched.first().is_some_and(|it| it.message.compact_revision == UNRECORDED)
+}
+
+/// Whether a response only confirms a client's request to cancel its watch.
+fn is_confirmation(message: &WatchMessage) -> bool {
+    *message
+        == WatchMessage { revision: message.revision, canceled: true, ..WatchMessage::default() }
 }
 
 /// Which fields of a response contradict each other, if any.
@@ -165,7 +173,11 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 self.violate(Rule::CreatedFirst, watched.at, "it was created twice");
             }
             (WatchPhase::Open, false) => {}
-            (WatchPhase::Cancelled, _) => {
+            (WatchPhase::Cancelled, false) if is_confirmation(message) => {
+                self.stage = WatchPhase::Closed;
+                return;
+            }
+            (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
                 let text = format!("after its cancellation it received {}", show(message));
                 self.violate(Rule::AfterCancel, watched.at, &text);
                 return;
@@ -552,8 +564,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
             "" if message.compact_revision != 0 => return self.compacted(watched),
-            // Our clients do not wait for the response to their own cancellation.
-            "" => !message.created && self.may_have_cancelled(),
+            "" => {
+                !message.created
+                    && (self.operation.completed < watched.at || self.may_have_cancelled())
+            }
             EMPTY_RANGE => message.created && self.is_empty(),
             COMPACTED => message.created && self.watch.start_revision < 0,
             reason => is_auth_error(reason) && uses_authentication(self.history),

@@ -127,8 +127,11 @@ impl<'a> Case<'a> {
             let saved = Vec::from_iter(log.filter_map(|it| Some((it.at, saved_ttl(it, id)?))));
             let has_waited = faults(FaultKind::Stall).any(|it| it.fault.members.iter().any(leads))
                 || saved.iter().any(|it| invoked <= it.0 && it.1 == 0);
-            // A new leader renews all leases. One that has expired already must be refused.
-            let last = leaders().map(|it| it.from.after(timeout)).fold(renewed, Time::max);
+            // A new leader gives all leases their TTL and an election timeout. A keep-alive that is
+            // sent after that has passed must be refused.
+            let extension = Duration::from_millis(self.run.history.settings.election_timeout_ms);
+            let elected = leaders().map(|led| led.from).filter(|from| renewed <= *from);
+            let last = elected.map(|from| from.after(extension)).fold(renewed, Time::max);
             let was_alive = invoked <= last.after(ttl);
             if has_waited
                 && may_renew

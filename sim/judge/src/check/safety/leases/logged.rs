@@ -60,21 +60,21 @@ impl Logged<'_> {
 
     fn expiry(&self, life: &Life<'_>, entry: &Committed, report: &mut Report) {
         report.count(&[Rule::ExpiredEarly], 1);
-        let Some(last) = self.promise(life, entry.at, entry.at) else { return };
+        // A renewal that is acknowledged after the entry was written has promised the TTL too.
+        let Some(last) = self.promise(life, Time::NEVER, entry.at) else { return };
         // A client may have seen the same expiry.
         if !life.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
-                "entry {} revokes lease {} as expired {} ms after {} was invoked, which gave it a \
-                 TTL of {} s",
+                "entry {} revokes lease {} as expired, though {} had given it a TTL of {} s, or did \
+                 so later",
                 entry.index,
                 life.id,
-                entry.at.since(last.invoked).as_millis(),
                 describe::operation(last),
                 life.ttl.as_secs()
             );
             report.find(
                 Rule::ExpiredEarly,
-                Evidence { at: entry.at, ..Evidence::of(&[last]) },
+                Evidence { at: entry.at.max(last.completed), ..Evidence::of(&[last]) },
                 text,
             );
         }

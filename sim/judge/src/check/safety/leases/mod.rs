@@ -61,6 +61,9 @@ pub(in crate::check) fn check(
         return report.finish();
     }
     lists::add_ends(history, &mut lives);
+    if log.is_none() {
+        add_vanished_keys(history, &mut lives);
+    }
     let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
     let attachments = attachments(history);
     let (mut renewals, mut ends) = (0, 0);
@@ -82,6 +85,31 @@ pub(in crate::check) fn check(
         .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
 
     report.finish()
+}
+
+/// Adds to each lease the first read that lacks one of its keys, which no request has deleted. With
+/// a log, the entry of the expiry shows that end.
+fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
+    let writes = Writes::of(history, |put| put.lease != 0);
+    let mut ended = BTreeSet::new();
+    for read in &history.operations {
+        for (write, put) in
+            writes.missed_by(read).into_iter().filter(|(write, _)| ended.insert(write.id))
+        {
+            let is_own = |life: &&mut Life<'a>| {
+                life.id == put.lease
+                    && life.renewals[0].precedes(write)
+                    && read.completed <= life.until
+            };
+            if let Some(life) = lives.iter_mut().find(is_own) {
+                life.ends.push(End {
+                    operation: read,
+                    what: "lacks one of its keys",
+                    is_definite: false,
+                });
+            }
+        }
+    }
 }
 
 /// Checks that an ID which a member chooses is free. It is made of the member's ID, the time at

@@ -198,9 +198,10 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// A transaction that writes was refused over a range's revision. The peers of its member have
-    /// applied it, and are a revision ahead for each such transaction.
-    pub fn peers_applied_a_refused_transaction(&self) -> bool {
+    /// A transaction that writes was refused over a range's revision. A member checks that
+    /// range only while its client waits. So the peers have applied the transaction, and its own
+    /// member does so when it replays its log. They are a revision ahead for each such transaction.
+    pub fn refused_transaction_was_applied(&self) -> bool {
         use Refusal::{Compacted, FutureRevision};
         let history = &self.run.history;
         let refused = history.operations.iter().filter(|it| {
@@ -214,8 +215,11 @@ impl<'a> Case<'a> {
                 let own = refused.iter().filter(|it| it.member == txn.member);
                 it.behind == txn.member && it.by <= own.filter(|txn| txn.invoked <= it.at).count()
             };
-            let mut peers = history.processes.iter().filter(|it| it.member != txn.member);
-            peers.any(|it| self.is_affected(it.member, txn.completed))
+            let mut others = history.processes.iter().filter(|process| {
+                process.member != txn.member
+                    || (txn.invoked..=self.finding.at).contains(&process.started)
+            });
+            others.any(|process| self.is_affected(process.member, self.finding.at))
                 && self.follows_from(&[txn], txn.invoked, fits)
                 && self.would_change_a_key(&txn.call)
                 && !self.has_other_cause(txn.invoked)

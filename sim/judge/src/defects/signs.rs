@@ -53,7 +53,7 @@ pub(super) const SIGNS: &[Sign] = &[
     ("17529", LOST_EVENTS, |case| case.starved_watch_was_compacted()),
     ("17780", WRONG_DATA, |case| case.forgot_the_revision_of_a_compacted_deletion()),
     ("18089", LOST_EVENTS, |case| case.watch_missed_a_compacted_deletion()),
-    ("18667", WRONG_DATA, |case| case.peers_applied_a_refused_transaction()),
+    ("18667", WRONG_DATA, |case| case.refused_transaction_was_applied()),
     ("19179", LOST_EVENTS, |case| {
         case.watch_missed_a_compacted_deletion()
             && case.crashes_after_compacting_a_deletion().next().is_some()

@@ -479,6 +479,9 @@ pub struct WalSync {
     pub vote: (u64, u64),
     /// The term and the index of its last entry.
     pub last: (u64, u64),
+    /// The commit index of its hard state.
+    #[serde(default)]
+    pub commit: u64,
 }
 
 /// All white-box observations.

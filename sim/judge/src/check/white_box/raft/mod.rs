@@ -49,7 +49,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         report.summarize(Rule::ElectionQuorum, "elections checked against the WALs of a quorum");
         report.summarize(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
         report.not_checked(
-            "votes, commit indices and raft logs, except what the founding members have synced: \
+            "votes, commit indices and raft logs, except what the members have synced: \
              the messages of real servers are not decoded",
         );
         return report.finish();

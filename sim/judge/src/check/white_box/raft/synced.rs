@@ -2,6 +2,8 @@
 //! member leads, and an entry before a client hears of it (Raft paper, figure 2). So a sync that is
 //! missing or late shows without a crash at the right moment.
 //!
+//! A WAL also shows the member's persistent state, which may only advance.
+//!
 //! The quorum is that of the founding members, so the rules end at the first change of members.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +21,7 @@ type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;
 
 impl Raft<'_> {
     pub(super) fn synced(&mut self, internals: &Internals) {
+        self.hard_states(&internals.syncs);
         for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
             let is_change = |it: &&Committed| matches!(it.command, Command::ConfChange { .. });
             let voters = log.iter().take_while(|it| it.term == 1 && is_change(it)).count();
@@ -29,6 +32,49 @@ impl Raft<'_> {
             if voters > 1 && !syncs.is_empty() {
                 self.votes_synced(internals, &syncs, voters, until);
                 self.entries_synced(log, &syncs, voters, until);
+            }
+        }
+    }
+
+    /// A member's term never decreases, and it keeps its vote for the whole term. Its commit index
+    /// need not be durable, so a restart may take that back.
+    fn hard_states(&mut self, syncs: &[WalSync]) {
+        let Facts { faults, processes, .. } = self.history.facts();
+        let mut last = BTreeMap::new();
+        for next in syncs {
+            let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
+            let is_between = |at: Time| (before.at..=next.at).contains(&at);
+            let has_restarted = processes.starts(next.member).any(is_between);
+            let has_other_data =
+                processes.data_changed(next.member).any(is_between) || faults.has_damaged(next.at);
+            if has_restarted && has_other_data {
+                continue;
+            }
+            let (term, vote) = before.vote;
+            let wrong = if next.vote.0 < term {
+                Some((Rule::TermMonotone, format!("term {} after term {term}", next.vote.0)))
+            } else if next.vote.0 == term && vote != 0 && next.vote.1 != vote {
+                Some((
+                    Rule::VoteOnce,
+                    format!("the vote {:x} after {vote:x} in term {term}", next.vote.1),
+                ))
+            } else if next.commit < before.commit && !has_restarted {
+                Some((
+                    Rule::CommitMonotone,
+                    format!("commit index {} after {}", next.commit, before.commit),
+                ))
+            } else if next.last.1 < before.commit.min(before.last.1) && !has_restarted {
+                Some((
+                    Rule::CommittedReplaced,
+                    format!("entry {} again, which was committed", next.last.1),
+                ))
+            } else {
+                None
+            };
+            self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
+            if let Some((rule, what)) = wrong {
+                let text = format!("{} has written {what} to its WAL", self.name(next.member));
+                self.violate(rule, vec![next.member], next.at, text);
             }
         }
     }
@@ -66,6 +112,27 @@ impl Raft<'_> {
                 own.last().is_none_or(|it| it.0 < sync.last).then_some((sync.last, sync.at)),
             );
         }
+        let synced = |entry: &Committed, by: Time| {
+            let firsts = marks.values().filter_map(|own| {
+                own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
+            });
+            firsts.filter(|it| it.1 <= by).count()
+        };
+        for sync in syncs.iter().filter(|sync| sync.at < until) {
+            // The founders write the entries of term 1 as committed, without a leader.
+            let entry =
+                log.get((sync.commit as usize).wrapping_sub(1)).filter(|entry| entry.term > 1);
+            if let Some(count) =
+                entry.map(|entry| synced(entry, sync.at)).filter(|count| *count <= voters / 2)
+            {
+                let text = format!(
+                    "the WAL of {} has commit index {}, but only {count} of {voters} voters have synced that entry",
+                    self.name(sync.member),
+                    sync.commit
+                );
+                self.violate(Rule::CommitQuorum, vec![sync.member], sync.at, text);
+            }
+        }
         for entry in log {
             let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
             let Some(put) = operation.filter(|it| {
@@ -74,10 +141,7 @@ impl Raft<'_> {
             }) else {
                 continue;
             };
-            let firsts = marks.values().filter_map(|own| {
-                own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
-            });
-            let count = firsts.filter(|it| it.1 <= put.completed).count();
+            let count = synced(entry, put.completed);
             self.report.count(&[Rule::CommitQuorum], 1);
             if count <= voters / 2 {
                 let text = format!(

@@ -62,14 +62,14 @@ impl Observer {
     pub fn read_wal(&mut self, now: Time, member: MemberIndex, disk: &Disk, dir: &str) {
         let host = member.entry_in(&mut self.hosts);
         let Some((incarnation, wal)) = &mut host.server else { return };
-        let before = (wal.vote, wal.last);
+        let before = (wal.vote, wal.last, wal.commit);
         for appended in wal.read(disk, dir) {
             self.logs.entry((host.generation, appended.cluster)).or_default().add(now, appended);
         }
-        let WalReader { cluster, vote, last, .. } = *wal;
+        let WalReader { cluster, vote, last, commit, .. } = *wal;
         self.clusters.insert((member, *incarnation), cluster);
-        if before != (vote, last) {
-            self.syncs.push(WalSync { at: now, cluster, member, vote, last });
+        if before != (vote, last, commit) {
+            self.syncs.push(WalSync { at: now, cluster, member, vote, last, commit });
         }
     }
 

@@ -40,6 +40,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
     let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
+    take_consequences(&mut run);
     let warnings = take_warnings(&mut run);
     run.situations = check::situations(&run.history, &run.internals);
     let of_ending = findings_of_ending(&run, excuse.is_some());
@@ -62,6 +63,36 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     run.remarks.extend(refusals::remark(&run));
     run.remarks.splice(..0, warnings);
     run
+}
+
+/// Counts the consequences of an expected finding as expected too. A consequence is a finding about
+/// the cluster that does not precede the evidence of its cause. If the cause is that members have
+/// lost or mixed their data, any answer may be wrong from then on. Otherwise it spoils only what
+/// its own checker sees.
+fn take_consequences(run: &mut RunRecord) {
+    use Checker::{Headers, Linearizability, Raft, Replicas};
+    let RunRecord { policy, history, expected, findings, .. } = run;
+    let causes =
+        expected.iter().filter(|finding| policy.expected.iter().any(|name| finding.is_named(name)));
+    let causes = Vec::from_iter(causes.filter_map(|cause| {
+        let cited = cause.operations.iter().map(|op| history.operations[op.0 as usize].invoked);
+        Some((cause.known_rule()?, cause.checker.parse().ok()?, cited.fold(cause.at, Time::min)))
+    }));
+    expected.extend(findings.extract_if(.., |finding| {
+        let (Some(rule), Ok(checker)) = (finding.known_rule(), finding.checker.parse::<Checker>())
+        else {
+            return false;
+        };
+        let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
+        is_of_cluster
+            && causes.iter().any(|&(cause, own, since)| {
+                // A rule that precedes the cause names another cause, unless a quorum's disks are gone.
+                let follows = cause <= rule || history.has_lost_quorum_data(since, finding.at);
+                let spoils_data = matches!(own, Linearizability | Raft | Replicas | Headers)
+                    || cause == Rule::SharedCluster;
+                since <= finding.at && follows && (spoils_data || own == checker)
+            })
+    }));
 }
 
 /// Takes the findings that are only warned of out of a run. Returns a remark for each rule.

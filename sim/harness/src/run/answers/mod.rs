@@ -206,11 +206,15 @@ fn show(outcome: &Outcome) -> String {
         Outcome::Unknown(text) => format!("unknown \"{text}\""),
         Outcome::Ok(reply) => {
             let kvs = keys(&reply.body);
-            let shown = kvs.iter().take(5).map(|kv| format!("{:?}={:?}", kv.key, kv.value));
-            let shown: Vec<String> = shown.collect();
+            let shown = kvs.iter().take(5).map(|kv| detsim_spec::describe::key_value(kv));
+            let other = kvs
+                .is_empty()
+                .then(|| words::body(&reply.body))
+                .filter(|_| !matches!(reply.body, Body::Range(_)));
+            let shown: Vec<String> = shown.chain(other).collect();
             let revision = reply.header.revision;
             let total = count(&reply.body);
-            format!("ok revision={revision} count={total} {}", shown.join(" "))
+            format!("ok revision={revision} count={total} {}", shown.join(", "))
                 .trim_end()
                 .to_owned()
         }

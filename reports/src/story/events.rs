@@ -311,3 +311,52 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
         Some(Event { from, to: Some(from), topic: Topic::Maintenance, text, members })
     })
 }
+
+/// Events for what a finding may have needed although it is no fault: the saves that were restored,
+/// the last compaction before it, and the last snapshot that one of its members has installed.
+pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
+    let history = &run.history;
+    let event = |at: Time, topic, member: MemberIndex, what: &str| {
+        let members = vec![member];
+        Event {
+            from: at.0,
+            to: Some(at.0),
+            topic,
+            text: format!("{} {what}", names(run, &members)),
+            members,
+        }
+    };
+    let saves = BTreeSet::from_iter(history.restored.iter().map(|restored| restored.saved));
+    let saves = saves
+        .iter()
+        .filter(|op| !history.imports.contains(op))
+        .map(|op| &history.operations[op.0 as usize]);
+    let mut events = Vec::from_iter(
+        saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
+    );
+    // A shrunk run lists all its compactions.
+    let mut answered =
+        history.operations.iter().rev().filter(|it| !run.is_shrunk && it.reply().is_some());
+    events.extend(answered.find_map(|operation| match operation.call {
+        Call::Compact { revision, .. } if operation.invoked <= finding.at => Some(event(
+            operation.invoked,
+            Topic::Maintenance,
+            operation.member,
+            &format!("compacts revision {revision}"),
+        )),
+        _ => None,
+    }));
+    // A simulated member also loads a state whenever it starts.
+    let loads = Vec::from_iter(run.internals.loads());
+    let is_install = |&&(member, at): &&(MemberIndex, Time)| {
+        let started = history.process_at(member, at).map_or(Time::ZERO, |process| process.started);
+        loads.iter().any(|(host, earlier)| *host == member && (started..at).contains(earlier))
+    };
+    let installs = loads.iter().filter(is_install).chain(&run.internals.installs);
+    let own = installs.filter(|(member, at)| finding.members.contains(member) && *at <= finding.at);
+    let last = own.max_by_key(|(_, at)| *at);
+    events.extend(
+        last.map(|&(member, at)| event(at, Topic::Disk, member, "installs its leader's snapshot")),
+    );
+    events
+}

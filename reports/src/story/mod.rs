@@ -71,6 +71,7 @@ impl Story {
         events.extend(events::changes(run, &names));
         events.extend(events::maintenance(run));
         let first = run.primary().or(run.expected.first());
+        events.extend(first.into_iter().flat_map(|finding| events::preconditions(run, finding)));
         let capacity = LINES_MAX - usize::from(first.is_some());
         events.sort_by_key(|event| (event.from, event.topic.rank()));
         events.iter_mut().for_each(|event| event.shorten(&names));

@@ -136,7 +136,7 @@ const BANS: &[Ban] = &[
         except: &[
             // These write events.
             "/tests.rs",
-            "sim/judge/src/check/script.rs",
+            "sim/judge/src/check/tests/script.rs",
             "sim/judge/src/invariance.rs",
             // These show each event with its own text.
             "reports/src/page/view.rs",

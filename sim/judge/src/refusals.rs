@@ -120,7 +120,7 @@ mod tests {
     use detsim_record::{App, FaultEvent, MemberName, ProcessExit, Verdict};
 
     use super::*;
-    use crate::check::script::{Script, us};
+    use crate::check::tests::script::{Script, us};
     use crate::judge;
 
     const APP: MemberIndex = MemberIndex(3);

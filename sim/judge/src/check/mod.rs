@@ -12,16 +12,14 @@
 
 mod health;
 mod liveness;
-#[cfg(test)]
-mod mutants;
 mod obligations;
 mod report;
 mod safety;
-#[cfg(test)]
-pub(crate) mod script;
 mod selection;
 mod stores;
 pub(crate) mod support;
+#[cfg(test)]
+pub(crate) mod tests;
 mod white_box;
 
 use std::cell::OnceCell;

@@ -251,7 +251,7 @@ mod tests {
     use detsim_record::{Body, MemberIndex, StatusSample, Time};
 
     use super::*;
-    use crate::check::script::{Script, put, us};
+    use crate::check::tests::script::{Script, put, us};
     use crate::check::{Checker, Selection, all};
 
     /// Attributes a log of these calls, and returns the signatures of a checker's findings.

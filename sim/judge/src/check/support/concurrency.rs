@@ -223,7 +223,7 @@ mod tests {
     use detsim_record::{Contender, KeyValue};
 
     use super::*;
-    use crate::check::script::{Script, found_one, get, kv};
+    use crate::check::tests::script::{Script, found_one, get, kv};
     use crate::check::{Selection, all};
 
     fn contender(lease: i64) -> Contender {

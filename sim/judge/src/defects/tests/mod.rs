@@ -8,7 +8,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, us};
+use crate::check::tests::script::{Script, us};
 
 const S: u64 = 1_000_000;
 

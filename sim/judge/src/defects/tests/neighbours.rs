@@ -8,7 +8,7 @@ use detsim_record::{
 };
 
 use super::{S, judged};
-use crate::check::script::{Script, begins, ends, follower, found_one, kv, put, us};
+use crate::check::tests::script::{Script, begins, ends, follower, found_one, kv, put, us};
 use crate::defects::{DEFECTS, Symptoms};
 use detsim_spec::model::Refusal;
 
@@ -392,7 +392,7 @@ fn peers_are_one_revision_ahead_for_a_refused_transaction() {
         let txn =
             script.invoke_at(refused_by, 1, Call::Txn(Box::new(Txn { success, ..Txn::default() })));
         script.fail(txn, 2, Refusal::FutureRevision.text());
-        let read = script.invoke_at(1, 3, crate::check::script::get("k"));
+        let read = script.invoke_at(1, 3, crate::check::tests::script::get("k"));
         script.answer(read, 4, ahead, found_one(Some(kv("k", "", ahead, ahead, 1))));
         script.get(5, 6, "k", None, 1);
         script

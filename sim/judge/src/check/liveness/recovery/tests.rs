@@ -6,7 +6,7 @@ use detsim_record::{
 
 use super::*;
 use crate::check::liveness::responsiveness;
-use crate::check::script::{Script, get, put, us};
+use crate::check::tests::script::{Script, get, put, us};
 use detsim_spec::outcomes::{NO_SPACE, TOO_LARGE};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
@@ -73,7 +73,7 @@ fn operations_through_survivors_succeed_once_recovery_is_due() {
     {
         let op = script.invoke_at(member, invoked, get("a"));
         if member == 1 {
-            script.answer(op, invoked + 1, 1, crate::check::script::found_one(None));
+            script.answer(op, invoked + 1, 1, crate::check::tests::script::found_one(None));
         } else {
             script.fail(op, invoked + 1, "etcdserver: request timed out");
         }

@@ -7,7 +7,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, get, put, us};
+use crate::check::tests::script::{Script, get, put, us};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))

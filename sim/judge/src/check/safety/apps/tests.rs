@@ -6,7 +6,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, begins, ends, put, us};
+use crate::check::tests::script::{Script, begins, ends, put, us};
 use detsim_spec::model::Model;
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.

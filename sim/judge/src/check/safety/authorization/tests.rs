@@ -3,7 +3,7 @@
 use detsim_record::{FaultEvent, OpId, Put, Right, Watch, WatchMessage};
 
 use super::*;
-use crate::check::script::{Script, found_one, get, kv, put};
+use crate::check::tests::script::{Script, found_one, get, kv, put};
 
 fn check(history: &History) -> CheckReport {
     super::check(history, None, &Health::of(history, None, &[]))

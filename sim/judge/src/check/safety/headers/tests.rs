@@ -6,7 +6,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, begins, found_one, get, kv, put};
+use crate::check::tests::script::{Script, begins, found_one, get, kv, put};
 
 fn local(key: &str) -> Call {
     Call::Range(Range { key: Blob::text(key), serializable: true, ..Range::default() })
@@ -113,7 +113,7 @@ fn linearizable_replies_are_not_behind_earlier_replies() {
     script.answer(read, 31, 2, found_one(Some(kv("a", "1", 2, 2, 1))));
     assert_eq!(rules(&script), ["revision-behind"]);
     // A concurrent reply does not constrain the read.
-    script.history.operations[read.0 as usize].invoked = crate::check::script::us(20);
+    script.history.operations[read.0 as usize].invoked = crate::check::tests::script::us(20);
     fits(&script);
     let write = script.invoke_at(2, 40, put("b", "1"));
     script.answer(write, 41, 3, Body::Put { prev_kv: None });

@@ -6,7 +6,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, begins, drifts, ends, follower, kv, us};
+use crate::check::tests::script::{Script, begins, drifts, ends, follower, kv, us};
 
 fn check(history: &History) -> CheckReport {
     super::check(history, None, &Health::of(history, None, &[]))
@@ -184,7 +184,7 @@ fn an_unrenewed_lease_expires_once_a_leader_serves() {
     // There is no expiry deadline until the cluster has healed.
     script.nemesis_event(2 * S, 1, &[FaultEvent::Ended(MemberIndex(1))]);
     assert_eq!(rules(&script), NOTHING);
-    script.history.healed = Some(crate::check::script::us(2 * S));
+    script.history.healed = Some(crate::check::tests::script::us(2 * S));
     script.history.survivors = MemberIndex::below(3).collect();
     assert_eq!(rules(&script), NOTHING);
     renew(&mut script, 23 * S, 5);

@@ -3,7 +3,7 @@
 use detsim_record::{FaultEvent, MemberIndex};
 
 use super::*;
-use crate::check::script::{Script, follower};
+use crate::check::tests::script::{Script, follower};
 
 const PUTS: [&str; 3] = [
     "grpc_server_msg_received_total{grpc_method=Put,grpc_type=unary}",

@@ -4,7 +4,7 @@ use detsim_record::{Blob, Body, DeleteRange, Put, Range, RangeReply, TxnOpReply,
 
 use super::*;
 use crate::check::safety::linearizability;
-use crate::check::script::{Script, found_one, kv};
+use crate::check::tests::script::{Script, found_one, kv};
 
 fn local(key: &str, revision: i64) -> Call {
     Call::Range(Range { key: Blob::text(key), serializable: true, revision, ..Range::default() })

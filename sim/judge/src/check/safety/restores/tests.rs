@@ -5,8 +5,8 @@ use detsim_record::{
     MemberIndex, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
 };
 
-use crate::check::script::{Script, kv, put, us};
 use crate::check::support::generations::Owners;
+use crate::check::tests::script::{Script, kv, put, us};
 use crate::check::{Selection, all};
 
 /// An acknowledged put of `a`, a snapshot that holds it, and a later put of `b`. `restored` then

@@ -7,7 +7,7 @@ use detsim_record::{
 
 use super::*;
 use crate::check::safety::linearizability;
-use crate::check::script::{self, Script, begins, follower, kv, us};
+use crate::check::tests::script::{self, Script, begins, follower, kv, us};
 
 fn check(
     history: &History,

@@ -8,7 +8,7 @@ use detsim_record::{
     StatusSample,
 };
 
-use crate::check::script::{Script, begins, follower, put, us};
+use crate::check::tests::script::{Script, begins, follower, put, us};
 use crate::check::{Selection, all, attribute_entries};
 
 const S: u64 = 1_000_000;

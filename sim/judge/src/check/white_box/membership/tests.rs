@@ -3,7 +3,7 @@
 use detsim_record::{Applied, Command, MembershipChange, OpId, RaftFact, Time};
 
 use super::*;
-use crate::check::script::Script;
+use crate::check::tests::script::Script;
 
 fn url(host: u64) -> Vec<String> {
     vec![format!("http://10.0.0.{host}:2380")]

@@ -3,7 +3,7 @@
 use detsim_record::{Alarm, AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
 
 use super::*;
-use crate::check::script::{Script, kv, put};
+use crate::check::tests::script::{Script, kv, put};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, None, &Health::of(history, internals, &[]))

@@ -3,7 +3,7 @@
 use detsim_record::{Body, FileStats, Txn, TxnOp, TxnOpReply, TxnReply};
 
 use super::*;
-use crate::check::script::{Script, get, put, us};
+use crate::check::tests::script::{Script, get, put, us};
 
 /// A member that has applied and persisted `applied` entries, and keeps fifty of them.
 fn measurements(at: u64, applied: u64) -> ResourceSample {
@@ -182,7 +182,7 @@ fn a_put_that_is_acknowledged_above_the_quota_is_found() {
     let measured = || vec![measurements(1, 0), full(10), full(30)];
     let mut early = Script::new();
     early.ok(5, 20, put("k", "v"), 2, Body::Put { prev_kv: None });
-    early.ok(12, 20, get("k"), 2, crate::check::script::found_one(None));
+    early.ok(12, 20, get("k"), 2, crate::check::tests::script::found_one(None));
     let refused = early.invoke(12, put("k", "v"));
     early.fail(refused, 14, "etcdserver: mvcc: database space exceeded");
     assert_eq!(rules(&early.history, measured()), [""; 0]);

@@ -6,7 +6,7 @@ use detsim_record::{
 };
 
 use super::*;
-use crate::check::script::{Script, found_one, kv, put, us};
+use crate::check::tests::script::{Script, found_one, kv, put, us};
 use crate::check::{Selection, all};
 
 const SERVER: MemberIndex = MemberIndex(3);

@@ -7,7 +7,7 @@ use detsim_record::{
     SortOrder, SortTarget, Target, Txn, TxnOp,
 };
 
-use crate::check::script::Script;
+use crate::check::tests::script::Script;
 use detsim::seed::{Draw, Stream, Streams};
 use detsim_spec::model::{Answer, Model, Refusal};
 

@@ -3,7 +3,7 @@
 use detsim_record::{Blob, Body, Call, Event, Put, Range, Watch, WatchMessage};
 
 use super::*;
-use crate::check::script::{found_one, kv, put};
+use crate::check::tests::script::{found_one, kv, put};
 
 /// One second in script time (microseconds).
 const SECOND: u64 = 1_000_000;

@@ -3,7 +3,7 @@
 use detsim_record::{Blob, Body, Call, Command, OpId, Range, Txn, TxnOp};
 
 use super::*;
-use crate::check::script::{Script, get, kv, put};
+use crate::check::tests::script::{Script, get, kv, put};
 
 /// Rules found by search, then by witness if a log was written.
 fn rules(script: &Script) -> (Vec<String>, Vec<String>) {
@@ -207,7 +207,7 @@ fn a_refusal_must_be_justified_within_its_interval() {
 #[test]
 fn an_invalid_request_must_not_succeed() {
     let mut script = Script::new();
-    script.ok(10, 20, get(""), 1, crate::check::script::found_one(None));
+    script.ok(10, 20, get(""), 1, crate::check::tests::script::found_one(None));
     script.entry(5, Command::TermStart, None);
     let (searched, witnessed) = rules(&script);
     assert_eq!((searched, witnessed), (rule("wrong-reply"), rule("wrong-reply")));

@@ -7,7 +7,7 @@ mod hand;
 use self::generate::{Defect, run};
 use super::items::{Item, items};
 use super::*;
-use crate::check::script::Script;
+use crate::check::tests::script::Script;
 
 /// The number of healthy histories checked, and of defective ones. `DETSIM_HISTORIES` overrides it:
 /// the job `exhaustive` checks 100,000.

@@ -185,7 +185,7 @@ fn a_promoted_learner_has_a_non_empty_log() {
 
 #[test]
 fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
-    let mut script = crate::check::script::Script::new();
+    let mut script = crate::check::tests::script::Script::new();
     let op = script.put(10, 20, "k", "v", 2);
     let (history, put) = (&script.history, &script.history.operations[0]);
     let founder = || Command::ConfChange { what: String::new(), change: None };

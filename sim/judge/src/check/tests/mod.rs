@@ -1,0 +1,4 @@
+//! Tests of the checkers as a whole, and the builder of histories that all their tests use.
+
+mod mutants;
+pub(crate) mod script;

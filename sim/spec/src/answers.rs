@@ -91,7 +91,7 @@ impl Answer {
             }
             (Call::Txn(txn), Body::Txn(got), Body::Txn(usual)) => txns(txn, got, usual, sorted),
             (_, Body::Put { prev_kv: got }, Body::Put { prev_kv: usual }) => {
-                pairs(Rule::WrongPrevKv, got.as_slice(), usual.as_slice())
+                pairs(got.as_slice(), usual.as_slice())
             }
             (
                 _,
@@ -99,7 +99,7 @@ impl Answer {
                 Body::DeleteRange { deleted, prev_kvs },
             ) => {
                 field("deleted", count, deleted)?;
-                pairs(Rule::WrongPrevKv, got, prev_kvs)
+                pairs(got, prev_kvs)
             }
             (_, got, usual) => field("the reply", got, usual),
         }
@@ -137,7 +137,7 @@ fn txns(
             ),
         ) => {
             revision(*at, *due)?;
-            pairs(Rule::WrongPrevKv, got.as_slice(), prev_kv.as_slice())
+            pairs(got.as_slice(), prev_kv.as_slice())
         }
         (
             _,
@@ -148,7 +148,7 @@ fn txns(
         ) => {
             revision(*at, *due)?;
             field("deleted", count, deleted)?;
-            pairs(Rule::WrongPrevKv, got, prev_kvs)
+            pairs(got, prev_kvs)
         }
         (_, (got, usual)) => field("a response", got, usual),
     })
@@ -161,7 +161,7 @@ fn ranges(
     sorted: &mut Iter<'_, Vec<KeyValue>>,
 ) -> Agreement {
     let candidates = (range.sort_target != SortTarget::Key).then(|| sorted.next()).flatten();
-    pairs(Rule::WrongReply, &got.kvs, &usual.kvs).or_else(|wrong| {
+    pairs(&got.kvs, &usual.kvs).or_else(|wrong| {
         let is_allowed = got.kvs.len() == usual.kvs.len()
             && candidates.is_some_and(|candidates| differs_in_ties(range, &got.kvs, candidates));
         if is_allowed { Ok(()) } else { Err(wrong) }
@@ -181,7 +181,7 @@ fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> 
     })
 }
 
-fn pairs(rule: Rule, got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
+fn pairs(got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
     let same =
         got.iter().zip(usual).take_while(|(got, usual)| is_consistent_with(usual, got)).count();
     let text = match (got.get(same), usual.get(same)) {
@@ -198,7 +198,7 @@ fn pairs(rule: Rule, got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
             format!("it shows {} where that does not belong", describe::key_value(misplaced))
         }
     };
-    Err(Disagreement { rule, text })
+    Err(Disagreement { rule: Rule::WrongReply, text })
 }
 
 fn revision(got: i64, due: i64) -> Agreement {

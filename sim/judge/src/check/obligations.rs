@@ -10,7 +10,6 @@ pub(super) const ORDER: Rules = &[
     Rule::LostWrite,
     Rule::WrongReply,
     Rule::WrongRevision,
-    Rule::WrongPrevKv,
     Rule::AbortedRead,
     Rule::UnwrittenValue,
     Rule::LostUpdate,
@@ -34,8 +33,7 @@ pub(super) const EVENTS: Rules =
     &[Rule::Filter, Rule::Ordered, Rule::Unique, Rule::Atomic, Rule::IsCreate, Rule::PrevKv];
 /// Events, where the order of effects is known.
 pub(super) const EVENT_CONTENTS: Rules = &[Rule::Resumable, Rule::Reliable, Rule::WrongEvent];
-pub(super) const TTLS: Rules =
-    &[Rule::WrongTtl, Rule::TtlTooLong, Rule::TtlTooShort, Rule::ForeignKey];
+pub(super) const TTLS: Rules = &[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey];
 pub(super) const HEADERS: Rules =
     &[Rule::HeaderIdentity, Rule::SharedIdentity, Rule::RevisionWentBack, Rule::TermWentBack];
 pub(super) const STATUS_CODES: Rules = &[Rule::StatusCode];
@@ -55,17 +53,5 @@ pub(super) const DATABASES: Rules = &[
     Rule::DatabaseAheadOfLog,
     Rule::DatabaseLost,
 ];
-pub(super) const MEMBER_LISTS: Rules =
-    &[Rule::WrongList, Rule::WrongLocalList, Rule::WrongMembershipReply];
 pub(super) const MEMBER_CONFIGURATIONS: Rules = &[Rule::WrongConfiguration, Rule::VoidChange];
-pub(super) const RESOURCES: Rules = &[
-    Rule::StreamsKept,
-    Rule::WatchersKept,
-    Rule::SentWithoutRoom,
-    Rule::BacklogExceeded,
-    Rule::ProposalKept,
-    Rule::InflightExceeded,
-    Rule::RequestsKept,
-    Rule::LeaseTimesKept,
-];
-pub(super) const FILES: Rules = &[Rule::PurgeMissed, Rule::FilesKept];
+pub(super) const RESOURCES: Rules = &[Rule::StateKept, Rule::FlowControl];

@@ -49,7 +49,7 @@ pub(super) const SIGNS: &[Sign] = &[
     }),
     ("15247", Rules(&[Rule::ExpiredEarly]), |case| case.woken_leader_revoked_the_lease()),
     ("15271", REPEATED_EVENTS, |case| case.watch_repeats_an_event() && case.watch_saw_a_snapshot()),
-    ("17506", Rules(&[Rule::TtlTooLong]), |case| case.ttl_is_endless()),
+    ("17506", Rules(&[Rule::WrongTtl]), |case| case.ttl_is_endless()),
     ("17529", LOST_EVENTS, |case| case.starved_watch_was_compacted()),
     ("17780", WRONG_DATA, |case| case.forgot_the_revision_of_a_compacted_deletion()),
     ("18089", LOST_EVENTS, |case| case.watch_missed_a_compacted_deletion()),
@@ -83,7 +83,7 @@ pub(super) const SIGNS: &[Sign] = &[
     ("quiet-watch", Rules(&[Rule::CancelReason]), |case| case.snapshot_cancelled_the_watch()),
     ("grant-unseen", Rules(&[Rule::GrantUnseen]), |case| case.leader_had_just_begun()),
     ("last-voter", STALE_READS, |case| case.last_voter_took_over_at_the_read()),
-    ("refused-update", Rules(&[Rule::WrongList, Rule::WrongLocalList]), |case| {
+    ("refused-update", Rules(&[Rule::WrongList]), |case| {
         case.only_lists_urls_refused_before_a_restart()
     }),
     ("unpinned-stream", Rules(&[Rule::WrongReply, Rule::WrongLocalRead]), |case| {

@@ -20,7 +20,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("linearizability/failed-write-applied", "log/failed-write-applied"),
     ("linearizability/altered-write", "log/altered-write"),
     ("linearizability/unowed-write", "log/unowed-write"),
-    ("linearizability/wrong-prev-kv", "log/wrong-prev-kv"),
     (
         "linearizability/wrong-revision",
         "log/wrong-revision headers/shared-revision headers/step-revision locks/shared-token \
@@ -34,7 +33,8 @@ const RENAMED: &[(&str, &str)] = &[
     ),
     (
         "linearizability/wrong-reply",
-        "log/wrong-reply headers/pair-changed headers/version-order headers/impossible-range \
+        "log/wrong-reply log/wrong-prev-kv linearizability/wrong-prev-kv \
+         headers/pair-changed headers/version-order headers/impossible-range \
          headers/impossible-pair set-full/duplicated-element anomalies/G0 anomalies/G1b \
          anomalies/G1c anomalies/G-single anomalies/G2-item anomalies/internal \
          anomalies/wrong-value informers/page-from-future informers/pages-out-of-order \
@@ -51,6 +51,25 @@ const RENAMED: &[(&str, &str)] = &[
     ("answers/wrong-field", "elections/wrong-observation"),
     ("responsiveness/hangs", "recovery/unanswered"),
     ("responsiveness/unobserved", "elections/unobserved"),
+    (
+        "resources/state-kept",
+        "resources/streams-kept resources/watchers-kept resources/requests-kept \
+         resources/proposal-kept resources/lease-times-kept",
+    ),
+    (
+        "resources/flow-control",
+        "resources/sent-without-room resources/inflight-exceeded resources/backlog-exceeded",
+    ),
+    ("resources/files-kept", "resources/purge-missed"),
+    ("replicas/false-alarm", "replicas/needless-alarm"),
+    ("leases/wrong-ttl", "leases/ttl-too-long"),
+    ("membership/wrong-list", "membership/wrong-local-list membership/wrong-reply"),
+    ("watch/cancel-reason", "watch/needless-end"),
+    ("uninterrupted/state-differs", "uninterrupted/key-differs"),
+    ("monitoring/wrong-gauge", "monitoring/leader-gauge monitoring/revision-gauge"),
+    ("monitoring/calls-miscounted", "monitoring/counter-decreased"),
+    ("leases/resurrected", "leases/keys-outlive-lease"),
+    ("responsiveness/false-refusal", "responsiveness/needs-no-space responsiveness/not-too-large"),
 ];
 
 /// Each former name of a checker or of a `checker/rule`, with the name that replaces it.

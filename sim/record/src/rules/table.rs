@@ -255,10 +255,8 @@ rules! {
         unless [BitRot];
     => "A consistency check would fail: {who} gave different hashes for the same revision"
 
-    /// A member raises CORRUPT without a cause, or NOSPACE far below its quota.
+    /// A member raises CORRUPT without a cause, or NOSPACE although it has room.
     FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8");
-    /// A member raises NOSPACE, though compactions have always left it room.
-    NeedlessAlarm "replicas" / "needless-alarm", Safety, Cluster("8.2");
     => "Writes were blocked for no reason{after}: {why}"
 
     // Permissions
@@ -366,10 +364,6 @@ rules! {
     WrongReply "linearizability" / "wrong-reply", Safety, Api("2");
     => "The answer to {last} contradicts the writes before it"
 
-    /// A response has a wrong previous value.
-    WrongPrevKv "linearizability" / "wrong-prev-kv", Safety, Api("2");
-    => "A client was told a wrong previous value, in the answer to {last}"
-
     /// A response has a revision that the writes before it do not explain.
     WrongRevision "linearizability" / "wrong-revision", Safety, Api("2");
     => "A client saw a revision that the writes before it do not explain"
@@ -398,20 +392,15 @@ rules! {
         unless [RepeatedWallTime];
     => "A member chose an ID for a new lease that was already in use"
 
-    /// A lease exists after it was reported as gone.
+    /// A lease or one of its keys exists after the lease was reported as gone.
     Resurrected "leases" / "resurrected", Safety, Api("4"),
         unless [StaleLeader];
     => "A lease came back after clients had been told that it was gone"
 
-    /// A key exists after its lease has ended.
-    KeysOutliveLease "leases" / "keys-outlive-lease", Safety, Api("4");
-    => "A key outlived the lease that it was attached to"
-
-    /// A response names another TTL than was granted.
+    /// A response names another TTL than was granted, or a response or a checkpoint leaves a lease
+    /// more time than it can have.
     WrongTtl "leases" / "wrong-ttl", Safety, Api("4"),
         unless [StaleLeader];
-    /// A response or a checkpoint leaves a lease more time than it can have.
-    TtlTooLong "leases" / "ttl-too-long", Safety, Api("4");
     /// A response or a checkpoint leaves a lease less time than it must have.
     TtlTooShort "leases" / "ttl-too-short", Safety, Api("4");
     => "A client was told a wrong TTL for its lease, in the answer to {last}"
@@ -488,13 +477,9 @@ rules! {
     => "Transactions were not strictly serializable: one took effect before another that had \
         already returned"
 
-    /// A linearizable member list matches no membership that existed during the request.
+    /// A list of members, or the role in a status, matches no membership that its member can have
+    /// had during the request.
     WrongList "membership" / "wrong-list", Safety, Api("5.1");
-    /// A local member list, or the role in a status, matches no membership that its member can have
-    /// had.
-    WrongLocalList "membership" / "wrong-local-list", Safety, Api("5.1");
-    /// The response to a membership change does not list the members as they are after it.
-    WrongMembershipReply "membership" / "wrong-reply", Safety, Api("5.1");
     => "A client got a wrong list of members from {who}"
 
     /// Members, users or a downgrade change, or an alarm ends, more often than clients asked; or
@@ -579,11 +564,9 @@ rules! {
     AfterCancel "watch" / "after-cancel", Safety, Api("3.3");
     => "A watcher got a response after its watch was canceled: {last} on {who}"
 
-    /// A member cancels a watch without a valid reason.
-    CancelReason "watch" / "cancel-reason", Safety, Api("3.3");
-    /// A watch ends for lack of a leader, although its member has one or it requires none.
-    NeedlessEnd "watch" / "needless-end", Safety, Api("9.3"),
-        unless DELAYED, [SlowReader];
+    /// A member cancels a watch without a valid reason, or ends it for lack of a leader although it
+    /// has one or the watch requires none.
+    CancelReason "watch" / "cancel-reason", Safety, Api("3.3"), unless DELAYED, [SlowReader];
     => "A watch was canceled without a valid reason: {last} on {who}"
 
     /// A watch that requires a leader stays open although its member has none.
@@ -608,10 +591,9 @@ rules! {
 
     // Crash enumeration and resources
 
-    /// A crash leads to another state than the same entries do without it.
+    /// A crash leads to another state than the same entries do without it, or changes a key that
+    /// nobody wrote afterwards.
     StateDiffers "uninterrupted" / "state-differs", Safety, Detsim;
-    /// A key that nobody wrote afterwards differs from the run without the crash.
-    KeyDiffers "uninterrupted" / "key-differs", Safety, Detsim;
     => "A crash changed the data: it differs from that of the same run without the crash"
 
     /// The membership differs from that of the run without the crash.
@@ -623,9 +605,8 @@ rules! {
     => "The quota was not enforced: {who} acknowledged a write while its database exceeded the \
         quota"
 
-    /// A purge of old files does not start on time.
-    PurgeMissed "resources" / "purge-missed", Safety, Cluster("4.2");
-    /// A purge leaves more snapshot files or obsolete log segments than the flags allow.
+    /// A purge does not start on time, or leaves more snapshot files or obsolete log segments than
+    /// the flags allow.
     FilesKept "resources" / "files-kept", Safety, Cluster("6");
     => "The disk of {who} will fill up: it kept files that it should have purged"
 
@@ -638,28 +619,14 @@ rules! {
     LogKept "resources" / "log-kept", Safety, Cluster("4.5");
     => "The memory of {who} will fill up: it kept log entries that it should have compacted"
 
-    /// A member keeps watch streams that no client has open.
-    StreamsKept "resources" / "streams-kept", Safety, Detsim;
-    /// A member keeps watchers that no client has open.
-    WatchersKept "resources" / "watchers-kept", Safety, Detsim;
-    => "The memory of {who} will fill up: it kept streams or watchers that no client has open"
+    /// A member keeps watch streams, watchers, requests or expiry timers that nothing needs any
+    /// more, or a proposal beyond the request timeout.
+    StateKept "resources" / "state-kept", Safety, Detsim;
+    => "The memory of {who} will fill up: it kept state that nothing needs{after}: {why}"
 
-    /// A member holds more pending requests than clients are waiting for.
-    RequestsKept "resources" / "requests-kept", Safety, Detsim;
-    /// A proposal waits beyond the request timeout.
-    ProposalKept "resources" / "proposal-kept", Safety, Cluster("4.6");
-    => "The memory of {who} will fill up: it kept requests that had ended or timed out"
-
-    /// A member has more expiry timers than leases.
-    LeaseTimesKept "resources" / "lease-times-kept", Safety, Detsim;
-    => "The memory of {who} will fill up: it kept more expiry timers than leases"
-
-    /// Events are sent to a client whose flow-control window is full.
-    SentWithoutRoom "resources" / "sent-without-room", Safety, Detsim;
-    /// A leader has more than 512 appends in flight to one peer.
-    InflightExceeded "resources" / "inflight-exceeded", Safety, Cluster("4.1");
-    /// A member accepts a write while more than 5000 committed entries wait to be applied.
-    BacklogExceeded "resources" / "backlog-exceeded", Safety, Api("2.10");
+    /// A member sends events to a client whose window is full, has more than 512 appends in flight
+    /// to one peer, or accepts a write while more than 5000 entries wait to be applied.
+    FlowControl "resources" / "flow-control", Safety, Api("2.10");
     => "The memory of {who} will fill up under load: it ignored a limit of flow control"
 
     // Monitoring
@@ -672,16 +639,12 @@ rules! {
     WrongPage "monitoring" / "wrong-page", Safety, Api("8.3");
     => "A health check of {who} gave a wrong answer{after}: {why}"
 
-    /// A member's metrics are wrong about whether it has a leader, or is one.
-    LeaderGauge "monitoring" / "leader-gauge", Safety, Api("8.5");
-    /// The revision in the metrics contradicts the responses before or after the scrape.
-    RevisionGauge "monitoring" / "revision-gauge", Safety, Api("8.5");
-    /// A gauge is negative, or contradicts another one or the member's Raft state.
+    /// A gauge is negative, or contradicts another one, the member's Raft state, or the responses
+    /// before and after the scrape.
     WrongGauge "monitoring" / "wrong-gauge", Safety, Api("8.5");
-    /// A counter of calls, bytes, events or leases contradicts what clients saw.
+    /// A counter of calls, bytes, events or leases contradicts what clients saw, or decreases while
+    /// its process runs.
     CallsMiscounted "monitoring" / "calls-miscounted", Safety, Api("8.5");
-    /// A counter decreases while its process runs.
-    CounterDecreased "monitoring" / "counter-decreased", Safety, Api("8.5");
     => "The metrics of {who} were wrong{after}: {why}"
 
     // Applications. What the cluster did wrong comes first, since it may be the cause.
@@ -797,14 +760,10 @@ rules! {
         unless UNAVAILABLE, DELAYED, [LeaderTransfer];
     => "Clients had to wait for an election: {who} stopped without transferring its leadership"
 
-    /// A request that needs no space is refused for lack of space.
-    NeedsNoSpace "responsiveness" / "needs-no-space", Liveness, Cluster("8.3");
-    => "A request that needs no space was refused with \"database space exceeded\": {last} on \
-        {who}"
-
-    /// A request within the size limit is refused as too large.
-    NotTooLarge "responsiveness" / "not-too-large", Liveness, Api("2.10");
-    => "A request within the size limit was refused as too large: {last} on {who}"
+    /// A request is refused as too large although it is within the size limit, or for lack of space
+    /// although it needs none.
+    FalseRefusal "responsiveness" / "false-refusal", Liveness, Api("2.10");
+    => "A request was refused for a limit that does not apply to it: {last} on {who}"
 
     /// A lease that nobody renews exists long after its TTL has passed.
     ExpiredLate "leases" / "expired-late", Liveness, Api("4"),

@@ -84,13 +84,13 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         let call = &operation.call;
         let (rule, is_justified, what) = match &operation.outcome {
             Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => (
-                Rule::NeedsNoSpace,
+                Rule::FalseRefusal,
                 takes_space(call),
                 "for lack of space, though it needs no space",
             ),
             Some(Outcome::Fail(text)) if text == TOO_LARGE => {
                 let is_large = health.bounds.may_be_too_large(call);
-                (Rule::NotTooLarge, is_large, "as too large, though it is below the size limit")
+                (Rule::FalseRefusal, is_large, "as too large, though it is below the size limit")
             }
             _ => continue,
         };

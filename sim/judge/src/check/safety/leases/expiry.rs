@@ -33,7 +33,7 @@ pub(super) fn check(
         life.signs.iter().for_each(|sign| check_sign(life, sign, health, report));
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
-    let sign = LeaseObservation { operation, what: "lists it", is_of_key: false };
+    let sign = LeaseObservation { operation, what: "lists it" };
     for life in lives.iter().filter(|life| {
         life.until == Time::NEVER
             && life.renewals[0].completed <= from

@@ -19,8 +19,6 @@ use crate::check::health::{Health, Needs};
 pub(super) struct LeaseObservation<'a> {
     pub operation: &'a Operation,
     pub what: &'static str,
-    /// The evidence is a key attached to the lease.
-    pub is_of_key: bool,
 }
 
 /// An answer that shows that a lease is gone.
@@ -168,11 +166,7 @@ fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
             Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
                 let what = "was refused because the lease exists";
-                about.entry(id).or_default().signs.push(LeaseObservation {
-                    operation,
-                    what,
-                    is_of_key: false,
-                });
+                about.entry(id).or_default().signs.push(LeaseObservation { operation, what });
             }
             _ => {}
         }
@@ -194,11 +188,7 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
             }),
             _ => {
                 about.renewals.push(operation);
-                about.signs.push(LeaseObservation {
-                    operation,
-                    what: "renewed it",
-                    is_of_key: false,
-                });
+                about.signs.push(LeaseObservation { operation, what: "renewed it" });
             }
         },
         Some(Outcome::Fail(text)) if text == REFUSED => {}
@@ -214,11 +204,7 @@ fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
             what: "says that the lease is gone",
             is_definite: false,
         }),
-        _ => about.signs.push(LeaseObservation {
-            operation,
-            what: "reports its TTL",
-            is_of_key: false,
-        }),
+        _ => about.signs.push(LeaseObservation { operation, what: "reports its TTL" }),
     }
 }
 
@@ -257,14 +243,10 @@ fn used(operation: &Operation) -> Vec<(i64, LeaseObservation<'_>)> {
         match step {
             Step::Put { put, .. } => {
                 let what = "attached a key to it";
-                signs.push((put.lease, LeaseObservation { operation, what, is_of_key: false }));
+                signs.push((put.lease, LeaseObservation { operation, what }));
             }
             Step::Range { range, reply } if range.revision == 0 => {
-                let sign = LeaseObservation {
-                    operation,
-                    what: "shows a key attached to it",
-                    is_of_key: true,
-                };
+                let sign = LeaseObservation { operation, what: "shows a key attached to it" };
                 signs.extend(reply.kvs.iter().map(|kv| (kv.lease, sign)));
             }
             _ => {}

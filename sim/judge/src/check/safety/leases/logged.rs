@@ -89,10 +89,10 @@ impl Logged<'_> {
     }
 
     fn checkpoint(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
-        report.count(&[Rule::TtlTooShort, Rule::TtlTooLong], 1);
+        report.count(&[Rule::TtlTooShort, Rule::WrongTtl], 1);
         let (rule, last) = match self.promise(life, self.proposed(entry), entry.at.after(left)) {
             Some(last) => (Rule::TtlTooShort, last),
-            None if left > life.ttl => (Rule::TtlTooLong, life.renewals[0]),
+            None if left > life.ttl => (Rule::WrongTtl, life.renewals[0]),
             None => return,
         };
         let text = format!(
@@ -130,7 +130,7 @@ impl Logged<'_> {
                     entry.index,
                     left.as_secs()
                 );
-                return report.find(Rule::TtlTooLong, Evidence::of(&[answer]), text);
+                return report.find(Rule::WrongTtl, Evidence::of(&[answer]), text);
             }
         }
     }

@@ -235,8 +235,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&[Rule::Resurrected], 1);
     for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
-        let rule = if sign.is_of_key { Rule::KeysOutliveLease } else { Rule::Resurrected };
-        if !report.is_owed(rule, unaware(sign.operation, end.operation, health))
+        if !report.is_owed(Rule::Resurrected, unaware(sign.operation, end.operation, health))
             || may_overtake(sign.operation, end.operation, health)
         {
             continue;
@@ -249,7 +248,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
             describe::operation(sign.operation),
             sign.what
         );
-        report.find(rule, Evidence::of(&[end.operation, sign.operation]), text);
+        report.find(Rule::Resurrected, Evidence::of(&[end.operation, sign.operation]), text);
     }
 }
 
@@ -321,7 +320,7 @@ fn remaining(
     let most = left.map_or(most, |it| it.min(most));
     if ttl_s > most.as_secs() as i64 {
         return Some((
-            Rule::TtlTooLong,
+            Rule::WrongTtl,
             format!("it reports {ttl_s} s left of a {} s TTL", life.ttl.as_secs()),
         ));
     }

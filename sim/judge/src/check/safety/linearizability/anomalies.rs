@@ -17,9 +17,7 @@ use crate::check::support::writes::Writes;
 /// Returns one violation for each wrong answer. Where the pass could only say that an answer is
 /// wrong, its anomaly replaces that.
 pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
-    let is_vague = |it: &Violation| {
-        matches!(it.rule, Rule::WrongReply | Rule::WrongPrevKv | Rule::WrongRevision)
-    };
+    let is_vague = |it: &Violation| matches!(it.rule, Rule::WrongReply | Rule::WrongRevision);
     let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
     let mut all = [exact, anomalies(history), vague].concat();
     let mut answers = BTreeSet::new();

@@ -116,7 +116,7 @@ fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
 }
 
 fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
-    report.count(&[Rule::CounterDecreased], before.counters.len());
+    report.count(&[Rule::CallsMiscounted], before.counters.len());
     for (series, was) in &before.counters {
         // A series may end, as those of a removed peer do. One of gRPC's is left out while it is 0.
         let is = after.counters.get(series).unwrap_or(if series.starts_with("grpc_") {
@@ -126,7 +126,7 @@ fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &m
         });
         if is < was {
             let text = format!("{series} fell from {was} to {is} within one process");
-            return report.find(Rule::CounterDecreased, Evidence::of(&[first, second]), text);
+            return report.find(Rule::CallsMiscounted, Evidence::of(&[first, second]), text);
         }
     }
 }
@@ -139,7 +139,7 @@ fn revision<'a>(
 ) {
     // etcd's `debugging` metrics are not promised to exist.
     let Some(shown) = metrics.sum(REVISION) else { return };
-    report.count(&[Rule::RevisionGauge], 1);
+    report.count(&[Rule::WrongGauge], 1);
     let contradicts = |it: &'a Operation| {
         let told = it.reply()?.header.revision;
         (it.precedes(page) && told > shown || page.precedes(it) && told < shown)
@@ -151,7 +151,7 @@ fn revision<'a>(
         let text = format!(
             "{REVISION} is {shown}, but {call} {order} the scrape returned revision {told}"
         );
-        report.find(Rule::RevisionGauge, Evidence::of(&[page, operation]), text);
+        report.find(Rule::WrongGauge, Evidence::of(&[page, operation]), text);
     }
 }
 
@@ -189,7 +189,7 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
         ("etcd_server_is_leader", |it| it.role == RaftRole::Leader),
     ];
     for (name, holds) in gauges.into_iter().filter(|_| !roles.is_empty()) {
-        report.count(&[Rule::LeaderGauge], 1);
+        report.count(&[Rule::WrongGauge], 1);
         let shown = metrics.sum(name);
         if roles.iter().all(|it| shown != Some(holds(it).into())) {
             let RaftState { role, leader, term, .. } = roles[0];
@@ -198,7 +198,7 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
                 "{name} is {shown}, but the member is a {role:?} in term {term} with leader \
                  {leader:x}"
             );
-            report.find(Rule::LeaderGauge, Evidence::of(&[page]), text);
+            report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
         }
     }
 }

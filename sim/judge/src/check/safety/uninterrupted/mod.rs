@@ -66,7 +66,7 @@ impl<'a> Uninterrupted<'a> {
         }));
         let after = [
             (Rule::StateDiffers, self.states(other, until)),
-            (Rule::KeyDiffers, self.keys(other, until)),
+            (Rule::StateDiffers, self.keys(other, until)),
             (Rule::MembersDiffer, self.members(other, until)),
         ];
         let at = other.history.ended;

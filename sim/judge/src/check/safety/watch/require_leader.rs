@@ -86,10 +86,10 @@ impl<'a> Leaders<'a> {
             let is_needless =
                 !watch.require_leader || self.had_one(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
-            if report.is_owed(Rule::NeedlessEnd, exemption) && is_needless {
+            if report.is_owed(Rule::CancelReason, exemption) && is_needless {
                 let text = "ended for lack of a leader, though its member had a leader or the \
                             watch did not require one";
-                self.find(Rule::NeedlessEnd, operation, operation.completed, text, report);
+                self.find(Rule::CancelReason, operation, operation.completed, text, report);
             }
             return true;
         }

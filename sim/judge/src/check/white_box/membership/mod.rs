@@ -81,7 +81,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let is_unlinked = is_unattributed(history, internals, operation);
         listed((log, local(), is_unlinked), operation, (*added, members), &mut report);
     }
-    report.checked(obligations::MEMBER_LISTS, judged, "member lists checked against the log");
+    report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
     report.finish()
 }
 
@@ -264,7 +264,7 @@ fn role(
             "{} says that the member is {role}, but the log implies the opposite",
             describe::operation(status)
         );
-        report.find(Rule::WrongLocalList, Evidence::of(&[status]), text);
+        report.find(Rule::WrongList, Evidence::of(&[status]), text);
     }
 }
 
@@ -280,8 +280,8 @@ fn listed(
         Call::MemberList { linearizable: true } => {
             (Rule::WrongList, log.between(operation.invoked, until).iter().collect())
         }
-        Call::MemberList { linearizable: false } => (Rule::WrongLocalList, local.iter().collect()),
-        _ => (Rule::WrongMembershipReply, after_its_change(log, operation, is_unlinked)),
+        Call::MemberList { linearizable: false } => (Rule::WrongList, local.iter().collect()),
+        _ => (Rule::WrongList, after_its_change(log, operation, is_unlinked)),
     };
     let is_own = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {

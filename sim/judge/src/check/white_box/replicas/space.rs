@@ -172,18 +172,14 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
                 "NOSPACE alarms: etcd may grow during a snapshot or a long compaction",
             );
         }
-        report.count(&[Rule::NeedlessAlarm], 1);
+        report.count(&[Rule::FalseAlarm], 1);
         if most < quota {
             let text = format!(
                 "entry {} raises a NOSPACE alarm for member {member:x}, though with its \
                  compactions the database needs at most {most} bytes of a quota of {quota}",
                 alarm.index
             );
-            return report.find(
-                Rule::NeedlessAlarm,
-                Evidence::internal(Vec::new(), alarm.at),
-                text,
-            );
+            return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);
         }
     }
 }

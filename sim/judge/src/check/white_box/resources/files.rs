@@ -20,7 +20,7 @@ impl Process<'_> {
                 return;
             }
             let files = measurements.files;
-            report.count(obligations::FILES, 1);
+            report.count(&[Rule::FilesKept], 1);
             match requested {
                 Some((since, before)) if files.requested == before.requested => {
                     let waited = measurements.clock_ms.saturating_sub(since.clock_ms);
@@ -29,7 +29,7 @@ impl Process<'_> {
                             "has not purged its files for {waited} ms; the purge interval is {} ms",
                             PURGE_INTERVAL.as_millis()
                         );
-                        return self.find(Rule::PurgeMissed, measurements, &text, report);
+                        return self.find(Rule::FilesKept, measurements, &text, report);
                     }
                 }
                 _ => requested = Some((measurements, files)),

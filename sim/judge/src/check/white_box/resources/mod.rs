@@ -129,7 +129,7 @@ impl Process<'_> {
             let (streams, open) = measurements.streams;
             if streams > open {
                 let text = format!("has {streams} streams, but clients have only {open} open");
-                return self.find(Rule::StreamsKept, measurements, &text, report);
+                return self.find(Rule::StateKept, measurements, &text, report);
             }
             let (watchers, reported) = measurements.watchers;
             if watchers > reported + measurements.queued_answers {
@@ -137,14 +137,14 @@ impl Process<'_> {
                     "has {watchers} watchers; clients know of {reported}, and {} responses are queued",
                     measurements.queued_answers
                 );
-                return self.find(Rule::WatchersKept, measurements, &text, report);
+                return self.find(Rule::StateKept, measurements, &text, report);
             }
             if measurements.without_room > 0 {
                 let text = format!(
                     "has sent {} responses on streams whose flow-control window was full",
                     measurements.without_room
                 );
-                return self.find(Rule::SentWithoutRoom, measurements, &text, report);
+                return self.find(Rule::FlowControl, measurements, &text, report);
             }
         }
     }
@@ -158,7 +158,7 @@ impl Process<'_> {
                      writes above {BEHIND_MAX}",
                     measurements.taken_behind
                 );
-                return self.find(Rule::BacklogExceeded, measurements, &text, report);
+                return self.find(Rule::FlowControl, measurements, &text, report);
             }
             if measurements.longest_wait_ms
                 > measurements.wait_limit_ms + TIMER_DELAY.as_millis() as u64
@@ -167,7 +167,7 @@ impl Process<'_> {
                     "has a proposal that has waited {} ms; {} ms is the limit",
                     measurements.longest_wait_ms, measurements.wait_limit_ms
                 );
-                return self.find(Rule::ProposalKept, measurements, &text, report);
+                return self.find(Rule::StateKept, measurements, &text, report);
             }
         }
     }
@@ -181,18 +181,18 @@ impl Process<'_> {
                     "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
                     measurements.appends_in_flight
                 );
-                return self.find(Rule::InflightExceeded, measurements, &text, report);
+                return self.find(Rule::FlowControl, measurements, &text, report);
             }
             let (kept, awaited) = measurements.requests;
             if kept > awaited {
                 let text =
                     format!("keeps {kept} pending requests, but clients wait for only {awaited}");
-                return self.find(Rule::RequestsKept, measurements, &text, report);
+                return self.find(Rule::StateKept, measurements, &text, report);
             }
             let (leases, times) = measurements.leases;
             if times > leases {
                 let text = format!("has {times} expiry timers for {leases} leases");
-                return self.find(Rule::LeaseTimesKept, measurements, &text, report);
+                return self.find(Rule::StateKept, measurements, &text, report);
             }
         }
     }

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Activity, Check, CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed,
-    Policy, Rule, RunRecord, Time, Verdict, current_name, diagnosis, former_names,
+    Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Policy, Rule, RunRecord,
+    Time, Verdict, current_name, diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};

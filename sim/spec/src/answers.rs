@@ -228,3 +228,108 @@ pub fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
 pub fn has_gaps(kv: &KeyValue) -> bool {
     [kv.create_revision, kv.mod_revision, kv.version, kv.lease].contains(&UNRECORDED)
 }
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Blob, Header, Put, Settings, SortOrder};
+
+    use super::*;
+
+    /// A store in which `a` and `b` have version 1, and `c` and `d` version 2.
+    fn model() -> Model {
+        let mut model = Model::new(&Settings::default());
+        for key in ["a", "b", "c", "d", "c", "d"] {
+            let put = Put { key: Blob::text(key), value: Blob::text(key), ..Put::default() };
+            model.apply(&Call::Put(put)).unwrap();
+        }
+        model
+    }
+
+    /// Whether a range of all keys may return these, after an `edit` of the last.
+    fn allows(range: Range, keys: &str, edit: fn(&mut KeyValue)) -> bool {
+        let model = model();
+        let range = Range {
+            key: Blob::text("a"),
+            range_end: Blob::text("z"),
+            sort_order: SortOrder::Ascend,
+            ..range
+        };
+        let pair = |key| shown(&range, model.get_at(&Blob::text(key), 7).unwrap());
+        let mut kvs = Vec::from_iter(keys.split(' ').map(pair));
+        edit(kvs.last_mut().unwrap());
+        let body = Body::Range(RangeReply { more: kvs.len() < 4, count: 4, kvs });
+        let reply = Reply { header: Header { revision: 7, ..Header::default() }, body };
+        let call = Call::Range(range);
+        model.read_at(&call, 7).disagreement(&call, &reply).is_none()
+    }
+
+    fn sorted(sort_target: SortTarget, limit: i64) -> Range {
+        Range { sort_target, limit, ..Range::default() }
+    }
+
+    #[test]
+    fn ties_may_come_in_any_order_and_a_limit_may_cut_off_any() {
+        for (limit, keys, is_allowed) in [
+            (0, "b a d c", true),
+            (3, "b a d", true),
+            (1, "b", true),
+            (0, "a c b d", false),
+            (0, "a a c d", false),
+            (3, "a b a", false),
+            (3, "a b c d", false),
+            (1, "c", false),
+        ] {
+            assert_eq!(
+                allows(sorted(SortTarget::Version, limit), keys, |_| {}),
+                is_allowed,
+                "{keys}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_field_of_the_last_pair_before_a_limit_is_checked() {
+        let edits: [fn(&mut KeyValue); 5] = [
+            |kv| kv.key = Blob::text("never"),
+            |kv| kv.value = Blob::text("never"),
+            |kv| kv.mod_revision += 1,
+            |kv| kv.version += 1,
+            |kv| kv.lease = 77,
+        ];
+        for target in [SortTarget::Create, SortTarget::Version, SortTarget::Value] {
+            assert!(allows(sorted(target, 1), "a", |_| {}));
+            assert!(edits.iter().all(|edit| !allows(sorted(target, 1), "a", *edit)), "{target:?}");
+        }
+    }
+
+    #[test]
+    fn values_that_are_left_out_still_decide_the_order() {
+        let range = || Range { keys_only: true, ..sorted(SortTarget::Value, 2) };
+        assert!(allows(range(), "a b", |_| {}));
+        assert!(!allows(range(), "b a", |_| {}) && !allows(range(), "a c", |_| {}));
+        assert!(!allows(range(), "a b", |kv| kv.value = Blob::text("b")));
+    }
+
+    #[test]
+    fn each_kind_of_wrong_outcome_has_a_rule() {
+        let call = Call::Put(Put { key: Blob::text("e"), ..Put::default() });
+        let mut model = model();
+        let result = model.apply(&call);
+        let rule =
+            |got: Completion<'_>| model.disagreement(&call, &result, got).map(|wrong| wrong.rule);
+        let reply =
+            |revision, body| Reply { header: Header { revision, ..Header::default() }, body };
+        let put = |prev_kv| Body::Put { prev_kv };
+        for (reply, expected) in [
+            (reply(8, put(None)), None),
+            (reply(9, put(None)), Some(Rule::WrongRevision)),
+            (reply(8, put(Some(KeyValue::default()))), Some(Rule::WrongReply)),
+            (reply(8, Body::Compact), Some(Rule::WrongReply)),
+        ] {
+            assert_eq!(rule(Completion::Answered(&reply)), expected);
+        }
+        assert_eq!(rule(Completion::Unknown), None);
+        assert_eq!(rule(Completion::Failed), Some(Rule::FailedWriteApplied));
+        assert_eq!(rule(Completion::Refused(Refusal::LeaseNotFound)), Some(Rule::WrongReply));
+    }
+}

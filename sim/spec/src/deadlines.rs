@@ -349,24 +349,21 @@ impl Bounds {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{Release, ServerProcess};
+    use detsim_record::{ClientId, Release, ServerProcess};
 
     use super::*;
-    use crate::check::script::Script;
 
     #[test]
     fn only_unfinished_work_of_a_real_etcd_explains_a_slow_stop() {
         let is_explained = |release, physical, member, period: &str| {
-            let mut script = Script::new();
+            let mut history = History::default();
             let flags = vec![("corrupt-check-time".to_owned(), period.to_owned())];
-            script.history.processes.push(ServerProcess { release, flags, ..Default::default() });
-            assert_eq!(slow_stop(&script.history, MemberIndex(0)), None);
-            script
-                .history
-                .processes
-                .push(ServerProcess { member: MemberIndex(1), ..Default::default() });
-            script.invoke_at(member, 1, Call::Compact { revision: 2, physical });
-            slow_stop(&script.history, MemberIndex(0)).is_some()
+            history.processes.push(ServerProcess { release, flags, ..Default::default() });
+            assert_eq!(slow_stop(&history, MemberIndex(0)), None);
+            history.processes.push(ServerProcess { member: MemberIndex(1), ..Default::default() });
+            let call = Call::Compact { revision: 2, physical };
+            history.invoke(ClientId(0), MemberIndex(member), call, Time(1));
+            slow_stop(&history, MemberIndex(0)).is_some()
         };
         let etcd = Release::parse("3.7.5");
         assert!(is_explained(etcd, true, 0, "0s") && is_explained(etcd, false, 0, "5m"));

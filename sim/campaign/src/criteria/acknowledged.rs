@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use detsim::language::nearest;
+use detsim_record::current_name;
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
 use crate::paths::shown;
-use detsim::language::nearest;
 
 /// The file that is read unless another is named. It need not exist.
 const USUAL: &str = "detsim-acknowledged.txt";

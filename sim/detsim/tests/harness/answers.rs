@@ -189,17 +189,6 @@ fn unknown_answers_are_undecided_unless_accepted_and_hide_no_earlier_ones() {
 }
 
 #[test]
-fn only_declared_keys_hold_lists() {
-    let run = passing(
-        "txn if mod p = 0 then put p \"[80]\"\ntxn if mod p = 2 then put p \"[443]\"\nget p",
-    );
-    assert_eq!(
-        judged(&run, |it| it.lists.push("p".to_owned()))[0].signature,
-        "set-full/lost-element"
-    );
-}
-
-#[test]
 fn a_workload_makes_its_requests_or_says_that_it_did_not() {
     let run = passing("expect n1 ready\nworkload register clients=200 rate=10/s\nrun 10s");
     assert!(run.operations > 80 && run.remarks.is_empty(), "{}", run.operations);

@@ -3,7 +3,7 @@
 
 use detsim_language::value::Entry;
 use detsim_language::{Script, SyntaxError, Vocabulary, parse};
-use detsim_record::{Check, CheckReport, Checker, History, Internals, RunRecord, nameable_rules};
+use detsim_record::{Check, CheckReport, Checker, History, Internals, nameable_rules};
 use thiserror::Error;
 
 use super::{OPTIONS, ReadLauncher};

@@ -18,7 +18,7 @@ use super::scripts::Scripts;
 const QUOTED_MAX: usize = 240;
 
 /// The findings that say that acknowledged data is gone.
-const LOSSES: [Rule; 6] =
+const LOSSES: [Rule; 4] =
     [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
 
 /// What a run showed.

@@ -25,7 +25,7 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
+use detsim_record::{Call, CheckReport, External, History, Internals, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
 pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
@@ -48,7 +48,6 @@ use self::support::floors::Floors;
 use self::support::progress::Progress;
 use self::white_box::{flags, log, membership, raft, replicas, resources};
 use crate::check::health::Health;
-use crate::check::log::check;
 use crate::check::selection::{is_across_stores, needs_all_writes, needs_only_keys, reads_log};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first

@@ -1,8 +1,6 @@
 //! Selects checkers by their names in scenarios and command lines, and sets their search budget.
 
-use std::str::FromStr;
-
-use detsim_record::{Checker, Exemption, Rule, UnknownChecker, current_name};
+use detsim_record::{Checker, Exemption, UnknownChecker};
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
 const SEARCH_STEPS: u64 = 20_000_000;

@@ -8,7 +8,7 @@ use detsim_record::{
     MemberIndex, NewData, Operation, RaftRole, RunRecord, Time, Watch, WatchMessage, Watched,
 };
 use detsim_spec::defects::SNAPSHOT_ASSERTION;
-use detsim_spec::outcomes::{Completion, completion, had_no_effect, is_one_cluster};
+use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
 use detsim_spec::requests::{Step, puts, taken};
 
 use super::Defect;

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use detsim_record::{ConcurrencyCall, Operation};
+use detsim_record::Operation;
 use detsim_spec::errors::{bare, error_of, login_of, may_lack_token, waits};
 use detsim_spec::outcomes::INVALID_TOKEN;
 

@@ -123,29 +123,6 @@ fn the_primary_finding_does_not_depend_on_which_symptom_came_first() {
 }
 
 #[test]
-fn members_that_contradict_only_each_other_have_diverged() {
-    let fork = |rule: &str, members: &[usize]| Finding {
-        members: crate::samples::indices(members),
-        ..finding(rule, 100, &[])
-    };
-    for rule in FORKS {
-        let symptom = finding("linearizability/wrong-reply", 50, &[]);
-        let mut run = ranked(stale_read(), vec![symptom.clone(), fork(&rule.to_string(), &[2, 0])]);
-        rank(&mut run);
-        assert_eq!(
-            (run.signature.as_str(), run.findings.len()),
-            ("replicas/replica-divergence", 3)
-        );
-        assert!(sentence(&run).ends_with("on n1 and n3, without any fault."), "{}", sentence(&run));
-        let run = ranked(
-            stale_read(),
-            vec![symptom, fork(&rule.to_string(), &[2, 0]), fork(&rule.to_string(), &[1])],
-        );
-        assert_eq!(run.signature, "linearizability/wrong-reply");
-    }
-}
-
-#[test]
 fn counts_include_the_findings_that_were_not_kept() {
     let mut run = stale_read();
     let mut report = CheckReport { checker: "linearizability".to_owned(), ..Default::default() };

@@ -81,3 +81,31 @@ pub fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
 pub fn current_name(name: &str) -> &str {
     former_names().find(|(former, _)| *former == name).map_or(name, |(_, now)| now)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Checker, Finding, Rule, Time};
+
+    #[test]
+    fn each_former_name_leads_to_a_name_of_today() {
+        for (former, now) in former_names() {
+            let rule = now.split_once('/').and_then(|(checker, rule)| Rule::named(checker, rule));
+            assert!(rule.is_some() || now.parse::<Checker>().is_ok(), "{now}");
+            assert!(
+                former
+                    .split_once('/')
+                    .is_none_or(|(checker, rule)| Rule::named(checker, rule).is_none())
+            );
+        }
+    }
+
+    #[test]
+    fn a_finding_answers_to_its_former_names() {
+        let finding = Finding::of(Rule::AbortedRead, String::new(), Time::ZERO);
+        for name in ["linearizability", "aborted-read", "anomalies", "anomalies/G1a", "G1a"] {
+            assert!(finding.is_named(name), "{name}");
+        }
+        assert!(!finding.is_named("anomalies/G1b") && !finding.is_named("watch"));
+    }
+}

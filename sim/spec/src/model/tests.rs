@@ -61,13 +61,13 @@ fn puts_and_deletes_count_revisions_and_versions() {
     assert_eq!(ok(&mut model, Call::Put(put("a", "1"))).revision, 2);
     let again = Call::Put(Put { prev_kv: true, ..put("a", "2") });
     let body = Body::Put { prev_kv: Some(kv("a", "1", 2, 2, 1)) };
-    assert_eq!(ok(&mut model, again), Answer { revision: 3, body });
+    assert_eq!(ok(&mut model, again), Answer { revision: 3, body, sorted: Vec::new() });
     let gone = Body::DeleteRange { deleted: 1, prev_kvs: vec![kv("a", "2", 2, 3, 2)] };
     let answer = ok(&mut model, Call::DeleteRange(delete("a", "")));
-    assert_eq!(answer, Answer { revision: 4, body: gone });
+    assert_eq!(answer, Answer { revision: 4, body: gone, sorted: Vec::new() });
     let none = Body::DeleteRange { deleted: 0, prev_kvs: Vec::new() };
     let answer = ok(&mut model, Call::DeleteRange(delete("a", "")));
-    assert_eq!(answer, Answer { revision: 4, body: none });
+    assert_eq!(answer, Answer { revision: 4, body: none, sorted: Vec::new() });
     ok(&mut model, Call::Put(put("a", "3")));
     assert_eq!(model.get_at(&blob("a"), 5), Some(&kv("a", "3", 5, 5, 1)));
     assert_eq!(model.get_at(&blob("a"), 3), Some(&kv("a", "2", 2, 3, 2)));
@@ -114,7 +114,10 @@ fn compaction_bounds_what_can_be_read() {
     let compact = |revision| Call::Compact { revision, physical: false };
     assert_eq!(model.apply(&compact(5)), Err(Refusal::FutureRevision));
     assert_eq!(model.apply(&compact(0)), Err(Refusal::Compacted));
-    assert_eq!(ok(&mut model, compact(3)), Answer { revision: 4, body: Body::Compact });
+    assert_eq!(
+        ok(&mut model, compact(3)),
+        Answer { revision: 4, body: Body::Compact, sorted: Vec::new() }
+    );
     let at = |revision| Call::Range(Range { revision, ..range("a", "") });
     assert_eq!(model.apply(&at(2)), Err(Refusal::Compacted));
     assert!(model.apply(&at(3)).is_ok());
@@ -244,7 +247,7 @@ fn revoking_a_lease_deletes_its_attached_keys() {
     let mut model = model();
     let grant = |id, ttl_s| Call::LeaseGrant { id, ttl_s };
     let body = Body::LeaseGrant { id: 7, ttl_s: 2 };
-    assert_eq!(ok(&mut model, grant(7, 1)), Answer { revision: 1, body });
+    assert_eq!(ok(&mut model, grant(7, 1)), Answer { revision: 1, body, sorted: Vec::new() });
     assert_eq!(model.apply(&grant(7, 10)), Err(Refusal::LeaseExists));
     assert_eq!(model.apply(&grant(8, 9_000_000_001)), Err(Refusal::LeaseTtlTooLarge));
     ok(&mut model, grant(8, 9_000_000_000));

@@ -2,7 +2,6 @@
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
 use detsim_record::{History, Operation, Outcome};
-
 use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion};
 
@@ -35,25 +34,40 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{FaultEvent, MemberIndex};
+    use detsim_record::{
+        Body, Call, ClientId, FaultEvent, Header, MemberIndex, NemesisEvent, Range, RangeReply,
+        Reply, Time,
+    };
+    use detsim_spec::errors::TIMED_OUT;
 
     use super::*;
 
     /// A read fails between two that succeed; the last is in a term that is `terms` later.
     fn outage(terms: u64, restart: Option<(u64, usize)>) -> Option<String> {
-        let mut script = Script::new();
-        script.ok(10, 11, get("a"), 1, found_one(None));
-        let failed = script.invoke(20, get("a"));
-        script.unknown(failed, 30);
-        assert!(unexplained_failure(&script.history).is_some(), "it has not recovered");
-        script.ok(40, 41, get("a"), 1, found_one(None));
-        if let Some(Outcome::Ok(reply)) = &mut script.history.operations[2].outcome {
-            reply.header.raft_term += terms;
-        }
+        let mut history = History::default();
+        let read = |history: &mut History, at, outcome| {
+            let op = history.invoke(
+                ClientId(0),
+                MemberIndex(0),
+                Call::Range(Range::default()),
+                Time(at),
+            );
+            history.complete(op, outcome, Time(at + 1));
+        };
+        let answer = |raft_term| {
+            let header = Header { raft_term, ..Header::default() };
+            Outcome::Ok(Reply { header, body: Body::Range(RangeReply::default()) })
+        };
+        read(&mut history, 10, answer(2));
+        read(&mut history, 20, Outcome::Unknown(TIMED_OUT.to_owned()));
+        assert!(unexplained_failure(&history).is_some(), "it has not recovered");
+        read(&mut history, 40, answer(2 + terms));
         if let Some((at, member)) = restart {
-            script.nemesis_event(at, member, &[FaultEvent::Started(MemberIndex(member))]);
+            let event = NemesisEvent::plain(Time(at), vec![MemberIndex(member)], "a start");
+            let fault_events = vec![FaultEvent::Started(MemberIndex(member))];
+            history.nemesis_events.push(NemesisEvent { fault_events, ..event });
         }
-        unexplained_failure(&script.history)
+        unexplained_failure(&history)
     }
 
     #[test]

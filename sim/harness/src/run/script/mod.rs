@@ -24,6 +24,7 @@ use detsim_language::capability::Capability;
 use detsim_language::steps::Step;
 use detsim_language::{Script, needs};
 use detsim_record::MemberName;
+use detsim_record::PerMember;
 
 use self::apps::add_app;
 use self::converge::converge;

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use detsim_record::{
-    Body, Call, Exemption, History, KeyValue, MemberIndex, Operation, Time, Waiver,
-};
+use detsim_record::{Body, Exemption, History, KeyValue, Operation, Time};
+use detsim_spec::deadlines::{OVERLOAD_BYTES, OVERLOAD_REQUESTS};
+use detsim_spec::requests::payloads;
 
 use super::{Health, Scope, Window};
-use detsim_spec::deadlines::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, UNSYNCED_WAIT};
-use detsim_spec::outcomes::is_timeout;
-use detsim_spec::requests::payloads;
 
 /// The times in which clients had many requests, or large ones, in flight, or in which the usual
 /// links and disks, or the clients themselves, were too slow.

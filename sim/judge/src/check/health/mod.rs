@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember,
-    QuietPeriod, RaftRole, Time, Waiver,
+    Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod,
+    RaftRole, Time, Waiver,
 };
-use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
+use detsim_spec::deadlines::Bounds;
 
 pub(super) use self::periods::Needs;
 pub(super) use self::service::Span;

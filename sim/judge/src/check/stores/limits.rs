@@ -1,12 +1,12 @@
 //! Handles runs whose members have different limits, such as `--max-txn-ops`. The model has one set
 //! of limits, so operations that a member answered by another limit are rewritten for the model.
 
-use super::Store;
-use super::view::blank;
 use detsim_record::{Body, Call, History, Operation, Outcome};
-use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
+
+use super::Store;
+use super::view::blank;
 
 /// Makes a store's effects what they would be if every process had the model's limits.
 pub(super) fn unify(store: &mut Store<'_>) {

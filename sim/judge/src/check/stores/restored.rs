@@ -4,18 +4,16 @@
 //! own log and history. Later writes are rightly lost. Without both logs, the cluster begins with
 //! the snapshot's recorded content instead.
 
-use std::collections::BTreeMap;
-
-use super::owners::identity;
-use super::{Owners, Store, View};
 use detsim_record::{
-    Applied, Body, Call, CheckReport, Command, Committed, Header, History, Internals, MemberIndex,
-    OpId, Operation, Outcome, Reply, Restored, Sample, StatusSample, Time,
+    Applied, Body, Call, Command, Committed, Header, History, Internals, Operation, Outcome, Reply,
+    Restored, Sample, StatusSample,
 };
 use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::bumped_revision;
 use detsim_spec::outcomes::had_no_effect;
 
+use super::owners::identity;
+use super::{Owners, Store, View};
 use crate::check::support::attribution::{doubt, uses_authentication};
 use crate::check::support::floors::Floors;
 

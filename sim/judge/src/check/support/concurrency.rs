@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, Command, Compare, ConcurrencyCall, DeleteRange,
-    History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
-    SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, ClientId, Command, Compare, ConcurrencyCall, DeleteRange, History, Internals,
+    OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply, SortOrder, SortTarget,
+    Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 use detsim_spec::outcomes::{Completion, completion};
 use detsim_spec::requests::puts;
@@ -297,9 +297,9 @@ mod tests {
         let leave = Command::Client(txn(&key, Some(2), vec![delete], Vec::new()));
         script.entry(20, leave.clone(), None);
         script.entry(21, leave, Some(OpId(1)));
-        let expanded = Expanded::of(&script.history, Some(&script.internals)).unwrap();
-        let entries = expanded.internals.unwrap().committed;
-        let origins = entries.iter().map(|it| expanded.origins[it.op.unwrap().0 as usize - 2]);
+        let added = expand(&mut script.history, Some(&mut script.internals));
+        let origins =
+            script.internals.committed.iter().map(|it| added[it.op.unwrap().0 as usize - 2]);
         assert_eq!(Vec::from_iter(origins), [given_up, OpId(1)]);
     }
 

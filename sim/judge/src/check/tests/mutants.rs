@@ -1,21 +1,33 @@
 //! Mutation tests: healthy workload histories must pass, and each injected defect must be reported
 //! under the expected rule.
 
-use detsim_record::{
-    Blob, Body, Call, CheckReport, History, KeyValue, OpId, Operation, Outcome, Put, Reply, Target,
-    TxnOp, TxnOpReply,
-};
-
-use super::safety::{anomalies, headers, set_full};
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
+use detsim_record::{
+    Blob, Body, Call, Checker, Finding, History, KeyValue, OpId, Operation, Outcome, Put, Reply,
+    Target, TxnOp, TxnOpReply,
+};
 use detsim_spec::outcomes::{Completion, completion};
-use detsim_spec::requests::{Step, list, taken};
+use detsim_spec::requests::{Step, taken};
+
+use crate::check::Selection;
 
 const OPERATIONS: usize = 1_000;
 const TROUBLE_PER_10K: u32 = 300;
 
-type Check = fn(&History) -> CheckReport;
+fn findings(history: &History) -> Vec<Finding> {
+    let selection = Selection::of(&[Checker::Linearizability, Checker::Reads, Checker::Headers]);
+    crate::check::all(history, None, &selection)
+        .into_iter()
+        .flat_map(|report| report.findings)
+        .collect()
+}
+
+/// The elements of a value that is a list: `[3 1 4]`.
+fn list(value: &Blob) -> Option<Vec<&[u8]>> {
+    let inner = value.0.strip_prefix(b"[")?.strip_suffix(b"]")?;
+    Some(inner.split(|byte| *byte == b' ').filter(|element| !element.is_empty()).collect())
+}
 
 /// A history without defects, with headers as three members of one cluster would write them.
 fn healthy(kind: &str) -> History {
@@ -50,12 +62,7 @@ fn shown(operation: &mut Operation) -> Option<&mut KeyValue> {
 
 /// Injects a defect at ten places of a healthy history, one at a time. Whenever `corrupt` returns
 /// true, the checker must report one of `rules`.
-fn check(
-    kind: &str,
-    checker: Check,
-    rules: &[&str],
-    corrupt: impl Fn(&mut History, usize) -> bool,
-) {
+fn check(kind: &str, rules: &[&str], corrupt: impl Fn(&mut History, usize) -> bool) {
     let healthy = healthy(kind);
     let mut draw: Stream = Streams::new(1).stream(kind);
     let mut indices: Vec<usize> = (0..healthy.operations.len()).collect();
@@ -66,11 +73,10 @@ fn check(
         if !corrupt(&mut history, index) {
             continue;
         }
-        let report = checker(&history);
+        let findings = findings(&history);
         assert!(
-            report.findings.iter().any(|finding| rules.contains(&finding.rule.as_str())),
-            "{kind}: none of {rules:?} but {:?}",
-            report.findings
+            findings.iter().any(|finding| rules.contains(&finding.rule.as_str())),
+            "{kind}: none of {rules:?} but {findings:?}"
         );
         corrupted += 1;
         if corrupted == 10 {
@@ -84,13 +90,7 @@ fn check(
 fn healthy_histories_have_no_findings() {
     for kind in ["append", "lease", "mixed", "register", "set", "watch", "wr"] {
         let history = healthy(kind);
-        for checker in [anomalies::check, headers::check, set_full::check] {
-            let report = checker(&history);
-            assert_eq!(report.findings, [], "{kind}");
-            // The `watch` workload may delete any key, so it has no set elements.
-            let is_idle = kind == "watch" && report.checker == "set-full";
-            assert_eq!(report.checked.is_empty(), is_idle, "{kind}: {}", report.checker);
-        }
+        assert_eq!(findings(&history), [], "{kind}");
     }
 }
 
@@ -111,8 +111,8 @@ fn is_settled(history: &History, kv: &KeyValue, reader: usize) -> bool {
     history.operations.iter().any(|operation| {
         let wrote = |reply: &Reply| {
             taken(&operation.call, reply).steps.iter().any(|step| {
-                matches!(step, Step::Put { put, revision, .. }
-                    if put.key == kv.key && *revision == kv.mod_revision)
+                matches!(step, Step::Put { put, .. }
+                    if put.key == kv.key && reply.header.revision == kv.mod_revision)
             })
         };
         operation.completed < invoked
@@ -123,7 +123,7 @@ fn is_settled(history: &History, kv: &KeyValue, reader: usize) -> bool {
 #[test]
 fn a_stale_read_is_found() {
     for kind in ["append", "wr"] {
-        check(kind, anomalies::check, &["G-single-process", "G-single-realtime"], |history, at| {
+        check(kind, &["stale-read", "lost-write", "wrong-reply"], |history, at| {
             if !history.operations[at].call.is_linearizable_read() {
                 return false;
             }
@@ -140,8 +140,8 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn swapped_replies_are_found() {
-    let rules = ["G-single-process", "G-single-realtime", "G1c-process", "G1c-realtime"];
-    check("wr", anomalies::check, &rules, |history, at| {
+    let rules = ["stale-read", "lost-write", "wrong-reply"];
+    check("wr", &rules, |history, at| {
         let mut first = history.operations[at].clone();
         let Some(kv) = shown(&mut first).cloned() else { return false };
         let later = history.operations[at + 1..].iter().position(|other| {
@@ -167,12 +167,12 @@ fn swapped_replies_are_found() {
 #[test]
 fn a_read_of_a_failed_write_is_found() {
     for kind in ["append", "wr", "register"] {
-        check(kind, anomalies::check, &["G1a"], |history, at| {
+        check(kind, &["aborted-read"], |history, at| {
             let (key, revision) = match completion(&history.operations[at]) {
                 Completion::Answered(reply) => {
                     let steps = taken(&history.operations[at].call, reply).steps;
                     match steps.iter().find(|step| matches!(step, Step::Put { .. })) {
-                        Some(&Step::Put { put, revision, .. }) => (put.key.clone(), revision),
+                        Some(&Step::Put { put, .. }) => (put.key.clone(), reply.header.revision),
                         _ => return false,
                     }
                 }
@@ -195,7 +195,7 @@ fn a_read_of_a_failed_write_is_found() {
 
 #[test]
 fn a_value_that_nobody_wrote_is_found() {
-    check("wr", anomalies::check, &["wrong-value", "garbage-read"], |history, at| {
+    check("wr", &["unwritten-value"], |history, at| {
         let Some(kv) = shown(&mut history.operations[at]) else { return false };
         kv.value = Blob::text("never");
         true
@@ -208,7 +208,7 @@ fn append(operation: &Operation) -> Option<(Put, i64, i64)> {
     let Completion::Answered(reply) = completion(operation) else { return None };
     let steps = taken(&operation.call, reply).steps;
     let put = steps.iter().find_map(|step| match step {
-        Step::Put { put, revision, .. } => Some(((*put).clone(), *revision)),
+        Step::Put { put, .. } => Some(((*put).clone(), reply.header.revision)),
         _ => None,
     });
     let (put, revision) = put?;
@@ -221,7 +221,7 @@ fn append(operation: &Operation) -> Option<(Put, i64, i64)> {
 
 #[test]
 fn an_append_that_was_overwritten_is_found() {
-    check("append", anomalies::check, &["lost-update"], |history, at| {
+    check("append", &["lost-update"], |history, at| {
         let Some((put, read, revision)) = append(&history.operations[at]) else { return false };
         let next = history.operations.iter().position(|operation| {
             append(operation)
@@ -239,7 +239,7 @@ fn an_append_that_was_overwritten_is_found() {
 
 #[test]
 fn an_element_that_is_missing_from_a_later_list_is_found() {
-    check("append", anomalies::check, &["incompatible-order"], |history, at| {
+    check("append", &["unwritten-value", "lost-write", "wrong-reply"], |history, at| {
         let Some((put, ..)) = append(&history.operations[at]) else { return false };
         let Some(items) = list(&put.value) else { return false };
         let (1.., Some(last)) = (items.len(), items.last()) else { return false };
@@ -311,8 +311,8 @@ fn take_key(operation: &mut Operation, key: &Blob) -> bool {
 
 #[test]
 fn an_element_that_a_read_misses_is_found() {
-    let rules = ["stale-element", "lost-element"];
-    check("set", set_full::check, &rules, |history, at| {
+    let rules = ["stale-read", "lost-write"];
+    check("set", &rules, |history, at| {
         if !history.operations[at].call.is_linearizable_read() {
             return false;
         }
@@ -323,7 +323,7 @@ fn an_element_that_a_read_misses_is_found() {
         let is_settled = is_settled(history, &first, at);
         is_settled && take_key(&mut history.operations[at], &first.key)
     });
-    check("set", anomalies::check, &["G-single-realtime", "G-single-process"], |history, at| {
+    check("set", &["stale-read", "lost-write"], |history, at| {
         if !history.operations[at].call.is_linearizable_read() {
             return false;
         }
@@ -338,7 +338,7 @@ fn an_element_that_a_read_misses_is_found() {
 
 #[test]
 fn an_element_that_vanishes_is_found() {
-    check("set", set_full::check, &["lost-element"], |history, at| {
+    check("set", &["lost-write"], |history, at| {
         let Call::Put(put) = &history.operations[at].call else { return false };
         let (key, since) = (put.key.clone(), history.operations[at].completed);
         if !matches!(completion(&history.operations[at]), Completion::Answered(_)) {
@@ -355,7 +355,7 @@ fn an_element_that_vanishes_is_found() {
 
 #[test]
 fn a_duplicated_element_is_found() {
-    check("set", set_full::check, &["duplicated-element"], |history, at| {
+    check("set", &["wrong-reply"], |history, at| {
         match reply(&mut history.operations[at]).map(|reply| &mut reply.body) {
             Some(Body::Range(range)) if !range.kvs.is_empty() => {
                 let first = range.kvs[0].clone();
@@ -378,8 +378,7 @@ fn inconsistent_headers_and_counters_are_found() {
     };
     check(
         "wr",
-        headers::check,
-        &["shared-revision"],
+        &["wrong-revision"],
         corrupt_reply(|reply| {
             reply.header.revision -= 1;
             reply.header.revision > 2
@@ -387,8 +386,7 @@ fn inconsistent_headers_and_counters_are_found() {
     );
     check(
         "wr",
-        headers::check,
-        &["revision-behind", "revision-went-back"],
+        &["stale-read", "revision-went-back"],
         corrupt_reply(|reply| {
             reply.header.revision += 1_000;
             true
@@ -396,7 +394,6 @@ fn inconsistent_headers_and_counters_are_found() {
     );
     check(
         "wr",
-        headers::check,
         &["header-identity"],
         corrupt_reply(|reply| {
             reply.header.member_id = 9;
@@ -405,7 +402,6 @@ fn inconsistent_headers_and_counters_are_found() {
     );
     check(
         "wr",
-        headers::check,
         &["term-went-back"],
         corrupt_reply(|reply| {
             reply.header.raft_term = 9;
@@ -417,8 +413,8 @@ fn inconsistent_headers_and_counters_are_found() {
             shown(&mut history.operations[at]).map(corrupt).is_some()
         }
     };
-    let rules = ["pair-changed", "version-order", "impossible-pair"];
-    check("wr", headers::check, &rules, corrupt_pair(|kv| kv.version += 1));
-    check("wr", headers::check, &rules, corrupt_pair(|kv| kv.create_revision += 1));
-    check("wr", headers::check, &["impossible-pair"], corrupt_pair(|kv| kv.mod_revision += 1_000));
+    let rules = ["wrong-reply"];
+    check("wr", &rules, corrupt_pair(|kv| kv.version += 1));
+    check("wr", &rules, corrupt_pair(|kv| kv.create_revision += 1));
+    check("wr", &["wrong-reply"], corrupt_pair(|kv| kv.mod_revision += 1_000));
 }

@@ -6,11 +6,11 @@ use detsim_record::{
     FaultKind, KeyValue, MemberEntry, MemberIndex, MembershipChange, Metrics, OpId, ProcessExit,
     Put, RaftRole, RaftState, Range, RangeReply, Txn, TxnOp, Verdict, Watch, WatchMessage,
 };
+use detsim_spec::model::Refusal;
 
 use super::{S, judged};
 use crate::check::tests::script::{Script, begins, ends, follower, found_one, kv, put, us};
-use crate::defects::{DEFECTS, Symptoms};
-use detsim_spec::model::Refusal;
+use crate::defects::{DEFECTS, SIGNS};
 
 /// Requires that the first script shows this defect, and that it explains none of the others.
 #[track_caller]
@@ -41,7 +41,7 @@ fn every_defect_that_sweeps_accept_is_tested() {
     // reproduces it, and is then never accepted.
     let elsewhere = ["requeued-lock", "snapshot-rename"];
     let unfixed = DEFECTS.iter().filter(|it| it.releases.iter().any(|it| it.fixed.is_none()));
-    for name in unfixed.filter(|it| !matches!(it.symptoms, Symptoms::Rules([]))).map(|it| it.name) {
+    for name in unfixed.filter(|it| SIGNS.iter().any(|sign| sign.0 == it.name)).map(|it| it.name) {
         assert!(
             elsewhere.contains(&name)
                 || include_str!("neighbours.rs").contains(&format!("{name:?},")),

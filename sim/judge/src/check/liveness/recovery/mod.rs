@@ -16,17 +16,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Awaited, CheckReport, Exemption, History, Internals, MemberIndex, Operation, QuietPeriod,
-    RaftRole, RaftState, Rule, StatusSample, Time, Wait,
+    Awaited, CheckReport, Exemption, History, Internals, MemberIndex, QuietPeriod, RaftRole,
+    RaftState, Rule, StatusSample, Time, Wait,
 };
-
-use crate::check::Checker;
-use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::TERMS_MAX;
 use detsim_spec::describe;
 
 pub(in crate::check) use self::service::report_external;
+use crate::check::Checker;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
 
 /// The rules about a quiet period as a whole.
 const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
@@ -47,7 +46,7 @@ pub(in crate::check) fn check(
     }
     for period in health.quiet_periods() {
         let within = history.recovery_within(period.until);
-        let recovery = Recovery { history, health, period, due: period.healed.after(within) };
+        let recovery = Recovery { history, period, due: period.healed.after(within) };
         if recovery.due > period.until {
             if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
                 recovery.early(steady, internals, &mut report);
@@ -86,7 +85,6 @@ pub(in crate::check) fn check(
 /// One quiet period.
 struct Recovery<'a> {
     history: &'a History,
-    health: &'a Health<'a>,
     period: &'a QuietPeriod,
     /// The recovery deadline.
     due: Time,

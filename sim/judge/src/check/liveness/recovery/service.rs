@@ -4,29 +4,19 @@
 //! or leases. Then even a true error, such as one about an alarm, shows that the cluster has not
 //! recovered. Other errors, such as a watch's, are judged as at any time.
 
-use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_record::words::counted;
-use detsim_record::{
-    App, Body, Call, CheckReport, Command, ConcurrencyCall, Exemption, External, History,
-    Internals, MemberIndex, Moment, Operation, Outcome, QuietPeriod, Rule, Time, Unknown, Waiver,
-};
-use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_record::{Call, CheckReport, External, Operation, Rule, Unknown};
 use detsim_spec::describe;
-use detsim_spec::errors::{Meaning, error_of, is_auth_error, may_lack_token, meaning, waits};
-use detsim_spec::model::{Model, Refusal};
-use detsim_spec::outcomes::{
-    Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
-    is_no_space_error, is_timeout,
-};
+use detsim_spec::errors::{Meaning, error_of, is_auth_error, meaning, waits};
+use detsim_spec::model::Refusal;
 
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::excuses::{has_given_up, is_after_recovery};
 use crate::check::liveness::{self, Unmet, excuse, slow_reader};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::concurrency::requested;
 
 /// Checks the outcome of every request of the harness's own clients.

@@ -1,13 +1,14 @@
 //! Tests of the recovery checker, on clusters that do and do not recover.
 
 use detsim_record::{
-    Alarm, AlarmEntry, Applied, Blob, Body, Call, Command, Committed, ConcurrencyCall, Severity,
+    Alarm, AlarmEntry, Applied, Blob, Body, Call, Command, Committed, ConcurrencyCall, Operation,
+    Severity,
 };
+use detsim_spec::outcomes::{NO_SPACE, TOO_LARGE};
 
 use super::*;
 use crate::check::liveness::responsiveness;
 use crate::check::tests::script::{Script, get, put, us};
-use detsim_spec::outcomes::{NO_SPACE, TOO_LARGE};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))

@@ -11,11 +11,7 @@ mod observers;
 pub(super) mod tests;
 mod transfers;
 
-use std::time::Duration;
-
-use detsim_record::{
-    CheckReport, Exemption, History, Internals, Operation, Outcome, Rule, Time, Waiver,
-};
+use detsim_record::{CheckReport, History, Internals, Outcome, Rule};
 use detsim_spec::describe;
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::{TOO_LARGE, is_client_timeout, is_no_space_error};

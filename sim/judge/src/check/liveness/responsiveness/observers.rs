@@ -10,7 +10,7 @@ use detsim_spec::describe;
 
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::{self, Unmet};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::concurrency::requested;
 
 /// A leader key's create revision and mod revision. Each change of an election increases them.

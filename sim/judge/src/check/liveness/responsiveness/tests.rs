@@ -1,9 +1,11 @@
 //! Tests that hanging requests are reported, except under the conditions that excuse them.
 
+use std::time::Duration;
+
 use detsim_record::samples::indices;
 use detsim_record::{
     Blob, Body, Call, DeleteRange, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId,
-    RaftEvent, RaftFact, RaftRole, RaftState, Ready, Txn, TxnOp,
+    RaftEvent, RaftFact, RaftRole, RaftState, Ready, Time, Txn, TxnOp,
 };
 
 use super::*;

@@ -13,7 +13,6 @@ use crate::check::health::Health;
 use crate::check::safety::linearizability::Timeline;
 use crate::check::safety::monitoring::roles;
 use crate::check::stores::may_have_ttl;
-use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::floors::Floors;
 use crate::check::support::progress::Progress;
 

@@ -12,7 +12,7 @@ mod members;
 mod owners;
 mod waits;
 
-use detsim_record::{CheckReport, History, Operation, Rule};
+use detsim_record::{CheckReport, Operation, Rule};
 use detsim_spec::describe;
 use detsim_spec::errors::{applies, bare, error_of};
 

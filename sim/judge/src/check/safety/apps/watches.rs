@@ -1,10 +1,9 @@
 //! Checks that an application which resumes a broken watch leaves out no revisions, unless it reads
 //! the keys again. The member has then kept its guarantees, but the application's view has a hole.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{App, Call, History, OpId, Operation, Rule, Time, Watch, Watched, words};
+use detsim_record::{App, Call, History, Operation, Rule, Time, Watch, words};
 use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::{AppWatch, watches_of};

@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::check::liveness::{self, Unmet};
 use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
-use super::life::{self, LeaseObservation, Life};
+use super::life::{LeaseObservation, Life};
 use crate::check::health::{Health, Needs};
-use crate::check::report::{Evidence, Report};
-use detsim_spec::deadlines::{Bounds, CLOCK_RESOLUTION};
-use detsim_spec::describe;
+use crate::check::liveness::{self, Unmet};
+use crate::check::report::Report;
 
 /// The last list of leases that the runner got while it waited for them, and when it began to wait.
 fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {

@@ -1,6 +1,8 @@
 //! Tests that the checker of serializable reads allows stale results and rejects wrong ones.
 
-use detsim_record::{Blob, Body, DeleteRange, Put, Range, RangeReply, TxnOpReply, TxnReply};
+use detsim_record::{
+    Blob, Body, DeleteRange, Put, Range, RangeReply, Txn, TxnOp, TxnOpReply, TxnReply,
+};
 
 use super::*;
 use crate::check::safety::linearizability;

@@ -5,7 +5,7 @@ use detsim_record::{
     MemberIndex, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
 };
 
-use crate::check::support::generations::Owners;
+use crate::check::stores::Owners;
 use crate::check::tests::script::{Script, kv, put, us};
 use crate::check::{Selection, all};
 

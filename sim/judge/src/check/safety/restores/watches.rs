@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Rule, Watch, WatchMessage};
+use detsim_record::{Blob, Call, ClientId, History, Operation, Rule};
 use detsim_spec::describe;
 use detsim_spec::model::Span;
 use detsim_spec::watches::{delivered_up_to, position, responses};

@@ -12,16 +12,9 @@ mod state;
 mod tests;
 mod words;
 
-use std::collections::BTreeMap;
-
 use detsim_record::words::counted;
-use detsim_record::{
-    Call, CheckReport, History, Internals, OpId, Operation, Rule, Unknown, Waiver, Watch,
-    WatchMessage, Watched,
-};
+use detsim_record::{Call, CheckReport, History, Internals, Operation, Rule, Unknown, Watch};
 use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::describe;
-use detsim_spec::model::Change;
 use detsim_spec::watches::responses;
 
 use self::require_leader::Leaders;
@@ -30,7 +23,7 @@ use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::health::Health;
 use crate::check::liveness::{self, Unmet, excuse, slow_reader};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::{Checker, obligations};
 
 /// Checks every watch.

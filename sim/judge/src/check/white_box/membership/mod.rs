@@ -276,12 +276,12 @@ fn listed(
     report: &mut Report,
 ) {
     let until = operation.completed;
-    let (rule, states): (_, Vec<&Configuration>) = match &operation.call {
+    let states: Vec<&Configuration> = match &operation.call {
         Call::MemberList { linearizable: true } => {
-            (Rule::WrongList, log.between(operation.invoked, until).iter().collect())
+            log.between(operation.invoked, until).iter().collect()
         }
-        Call::MemberList { linearizable: false } => (Rule::WrongList, local.iter().collect()),
-        _ => (Rule::WrongList, after_its_change(log, operation, is_unlinked)),
+        Call::MemberList { linearizable: false } => local.iter().collect(),
+        _ => after_its_change(log, operation, is_unlinked),
     };
     let is_own = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {
@@ -311,7 +311,7 @@ fn listed(
         describe::operation(operation),
         log::words(members)
     );
-    report.find(rule, Evidence::of(&[operation]), text);
+    report.find(Rule::WrongList, Evidence::of(&[operation]), text);
 }
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry

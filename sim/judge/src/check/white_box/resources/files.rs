@@ -2,11 +2,10 @@
 //! `--max-snapshots` and `--max-wals`, except log segments that a snapshot still needs.
 
 use detsim_record::{FileStats, ResourceSample, Rule};
+use detsim_spec::deadlines::{PURGE_INTERVAL, TIMER_DELAY};
 
 use super::Process;
-use crate::check::obligations;
 use crate::check::report::Report;
-use detsim_spec::deadlines::{PURGE_INTERVAL, TIMER_DELAY};
 
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.

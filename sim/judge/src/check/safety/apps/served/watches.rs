@@ -1,6 +1,6 @@
 //! Checks that a server's watches deliver every known change once, in order, and in the end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use detsim_record::{
     Blob, Call, Event, History, MemberIndex, Operation, Rule, Time, Watch, Watched,

@@ -281,7 +281,7 @@ fn corrupt(draw: &mut Stream, script: &mut Script, model: &Model, defect: Defect
                 return false;
             }
             let revision = 1 + draw.below(reply.header.revision as u64 - 1) as i64;
-            let Answer { revision, body } = model.read_at(&call, revision);
+            let Answer { revision, body, .. } = model.read_at(&call, revision);
             *reply = Reply { header: reply.header, body };
             reply.header.revision = revision;
         }

@@ -11,13 +11,9 @@ fn rules(script: &Script) -> (Vec<String>, Vec<String>) {
         report.findings.into_iter().map(|finding| finding.rule).collect()
     };
     let alone = check(&script.history, None, 100_000);
-    assert!(!alone.linearizability.undecided);
+    assert!(!alone.report.undecided);
     let with_log = check(&script.history, Some(&script.internals), 100_000);
-    assert_eq!(
-        alone.linearizability.findings, with_log.linearizability.findings,
-        "the log has no say in the black-box verdict"
-    );
-    (by_rule(alone.linearizability), by_rule(with_log.log))
+    (by_rule(alone.report), by_rule(with_log.report))
 }
 
 fn rule(rule: &str) -> Vec<String> {
@@ -44,11 +40,11 @@ fn a_read_after_a_write_must_see_it() {
     assert_eq!(rules(&script), (rule("stale-read"), rule("stale-read")));
     let outcome = check(&script.history, Some(&script.internals), 1_000);
     assert_eq!(
-        outcome.log.findings[0].explanation,
-        "op 1 (get \"a\") does not see op 0 (put \"a\"=\"1\"), which had returned 0.010 ms before \
-         the read was invoked"
+        outcome.report.findings[0].explanation,
+        "op 1 (get a) returned revision 1, though op 0 (put a = 1) had reached revision 2 and \
+         returned 0.010 ms before the former was invoked"
     );
-    assert_eq!(outcome.log.findings[0].operations, [OpId(0), OpId(1)]);
+    assert_eq!(outcome.report.findings[0].operations, [OpId(0), OpId(1)]);
 }
 
 #[test]
@@ -69,7 +65,7 @@ fn a_read_of_a_write_not_yet_invoked_is_a_future_read() {
     script.log(35, write);
     let (searched, witnessed) = rules(&script);
     assert_eq!(searched.len(), 1);
-    assert_eq!(witnessed, rule("future-read"));
+    assert_eq!(witnessed, rule("real-time-order"));
 }
 
 #[test]
@@ -211,4 +207,38 @@ fn an_invalid_request_must_not_succeed() {
     script.entry(5, Command::TermStart, None);
     let (searched, witnessed) = rules(&script);
     assert_eq!((searched, witnessed), (rule("wrong-reply"), rule("wrong-reply")));
+}
+
+#[test]
+fn a_read_of_a_refused_write_cites_that_write() {
+    let mut script = Script::new();
+    let refused = script.invoke(10, put("a", "1"));
+    script.fail(refused, 20, "etcdserver: too many requests");
+    let read = script.get(30, 40, "a", Some(kv("a", "1", 2, 2, 1)), 2);
+    let findings = check(&script.history, None, 1_000).report.findings;
+    assert_eq!(
+        (findings[0].rule.as_str(), &findings[0].operations[..]),
+        ("aborted-read", &[refused, read][..])
+    );
+}
+
+#[test]
+fn a_write_is_lost_only_if_it_is_missing() {
+    let mut script = Script::new();
+    script.put(10, 20, "a", "1", 2);
+    script.put(30, 40, "b", "1", 2);
+    assert_eq!(rules(&script).0, ["wrong-revision"]);
+    script.get(50, 60, "a", None, 2);
+    assert_eq!(rules(&script).0, ["lost-write", "wrong-revision"]);
+    script.get(70, 80, "a", Some(kv("a", "1", 2, 2, 1)), 2);
+    assert_eq!(rules(&script).0, ["stale-read", "wrong-revision"]);
+}
+
+#[test]
+fn an_anomaly_is_found_although_the_search_gives_up() {
+    let mut script = Script::new();
+    script.put(10, 20, "a", "1", 2);
+    script.get(30, 40, "a", Some(kv("a", "never", 2, 2, 1)), 2);
+    let report = check(&script.history, None, 0).report;
+    assert!(report.undecided && report.findings[0].rule == "unwritten-value", "{report:?}");
 }

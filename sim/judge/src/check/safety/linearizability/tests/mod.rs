@@ -46,7 +46,7 @@ fn extend(
     for (at, item) in required.iter().enumerate().filter(|(_, item)| item.invoked <= until) {
         let mut next = model.clone();
         let result = next.apply(&item.call);
-        if item.mismatch(&next, &result).is_none() {
+        if next.disagreement(&item.call, &result, item.claim).is_none() {
             let rest: Vec<&Item<'_>> =
                 without(required, at).into_iter().map(|at| required[at]).collect();
             if extend(&next, &rest, optional, steps)? {

@@ -200,6 +200,7 @@ fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
             member: MemberIndex(member),
             vote: (2, 10),
             last,
+            commit: 3,
         });
         let internals = Internals {
             committed: log.clone(),
@@ -213,4 +214,23 @@ fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
     assert_eq!(violated(5, put.completed.0), [""; 0]);
     assert_eq!(violated(6, put.completed.0), ["raft/election-quorum"]);
     assert_eq!(violated(5, put.completed.0 + 1), ["raft/commit-quorum"]);
+}
+
+#[test]
+fn the_hard_state_in_a_wal_only_advances() {
+    let history = crate::check::tests::script::Script::new().history;
+    let violated = |vote, last, commit| {
+        let member = MemberIndex(0);
+        let first =
+            WalSync { at: Time(1), cluster: 1, member, vote: (3, 10), last: (3, 9), commit: 7 };
+        let syncs = vec![first, WalSync { at: Time(2), cluster: 1, member, vote, last, commit }];
+        let internals = Internals { syncs, is_inferred: true, ..Internals::default() };
+        Vec::from_iter(check(&history, Some(&internals)).findings.into_iter().map(|it| it.rule))
+    };
+    assert_eq!(violated((4, 0), (4, 8), 7), [""; 0]);
+    assert_eq!(violated((2, 10), (3, 9), 7), ["term-monotone"]);
+    assert_eq!(violated((3, 0), (3, 9), 7), ["vote-once"]);
+    assert_eq!(violated((3, 11), (3, 9), 7), ["vote-once"]);
+    assert_eq!(violated((3, 10), (3, 9), 6), ["commit-monotone"]);
+    assert_eq!(violated((4, 0), (4, 6), 7), ["committed-replaced"]);
 }

@@ -173,9 +173,9 @@ mod tests {
                 run.remarks
             );
         }
-        let run = judged(1, |it| {
-            probes(it);
-            it.history.apps[0].refusals[0].last_words =
+        let run = judged(1, |run| {
+            probes(run);
+            run.history.apps[0].refusals[0].last_words =
                 Some("cannot read /proc/1/smaps".to_owned());
         });
         assert_eq!(run.verdict, Verdict::Undecided);
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn a_violated_guarantee_outranks_a_refusal() {
-        let run = judged(1, |it| {
-            it.put(30, 31, "k", "1", 2);
-            it.put(32, 33, "k", "2", 2);
+        let run = judged(1, |run| {
+            run.put(30, 31, "k", "1", 2);
+            run.put(32, 33, "k", "2", 2);
         });
         assert_eq!(run.signature, "linearizability/lost-write");
     }

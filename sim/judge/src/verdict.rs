@@ -36,7 +36,8 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
 
-    let counts = |it: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(it));
+    let counts =
+        |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
     let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
     let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
@@ -97,8 +98,8 @@ fn take_consequences(run: &mut RunRecord) {
 
 /// Takes the findings that are only warned of out of a run. Returns a remark for each rule.
 fn take_warnings(run: &mut RunRecord) -> Vec<String> {
-    let is_warning = |it: &mut Finding| {
-        it.checker == Checker::App.name() && run.policy.warned.contains(&it.rule)
+    let is_warning = |finding: &mut Finding| {
+        finding.checker == Checker::App.name() && run.policy.warned.contains(&finding.rule)
     };
     let mut first = BTreeMap::new();
     for finding in run.findings.extract_if(.., is_warning) {

@@ -97,10 +97,10 @@ pub const SLOW_STOP: Duration = Duration::from_secs(120);
 /// What a member's etcd may have to finish before it stops, beyond the waits that [`stop`] covers.
 pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str> {
     let process = history.process_at(member, Time::NEVER).filter(|it| it.release.is_some())?;
-    let mut unanswered = history.operations.iter().filter(|it| {
-        it.member == member
-            && process.started <= it.invoked
-            && !matches!(it.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+    let mut unanswered = history.operations.iter().filter(|operation| {
+        operation.member == member
+            && process.started <= operation.invoked
+            && !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
     });
     if unanswered.any(|it| matches!(it.call, Call::Compact { physical: true, .. })) {
         return Some("a physical compaction");
@@ -196,8 +196,8 @@ impl Bounds {
             carrying: carrying.unwrap_or_default(),
             written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
-            is_profiled: history.processes.iter().any(|it| {
-                it.flag("enable-pprof").is_some() || it.flag("log-level") == Some("debug")
+            is_profiled: history.processes.iter().any(|process| {
+                process.flag("enable-pprof").is_some() || process.flag("log-level") == Some("debug")
             }),
             compacted_rows: rows + compactions * keys,
             leases,

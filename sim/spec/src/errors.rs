@@ -232,8 +232,10 @@ fn service_error_applies(call: &Call, text: &str) -> bool {
 
 /// The login whose token an operation presents.
 pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a Operation> {
-    let is_shared = |it: &&Operation| {
-        matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
+    let is_shared = |operation: &&Operation| {
+        matches!(operation.call, Call::Authenticate { .. })
+            && operation.login.is_none()
+            && operation.reply().is_some()
     };
     let own = operation.login.map(|login| &history.operations[login.0 as usize]);
     own.or_else(|| history.operations.iter().filter(is_shared).rfind(|it| it.precedes(operation)))

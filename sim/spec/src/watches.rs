@@ -38,8 +38,9 @@ pub fn stream_of<'a>(
     history: &'a History,
     operation: &'a Operation,
 ) -> impl Iterator<Item = &'a Watch> {
-    let watch =
-        |it: &'a Operation| if let Call::Watch(watch) = &it.call { Some(watch) } else { None };
+    let watch = |operation: &'a Operation| {
+        if let Call::Watch(watch) = &operation.call { Some(watch) } else { None }
+    };
     let stream = watch(operation).map_or(0, |own| own.stream);
     let others = if stream == 0 { &[] } else { &history.operations[..] };
     let others = others.iter().filter(|it| it.member == operation.member).filter_map(watch);

@@ -31,11 +31,11 @@ pub fn shown(
                 watches_of(history, app).into_iter().filter(|it| works(history, app, it, period));
             working.map(|it| it.request.key.clone()).collect()
         }
-        Activity::Calling | Activity::Writing => keyless(calls.any(|it| {
-            it.reply().is_some()
-                && (activity == Activity::Calling || it.call.is_mutation())
+        Activity::Calling | Activity::Writing => keyless(calls.any(|call| {
+            call.reply().is_some()
+                && (activity == Activity::Calling || call.call.is_mutation())
                 && matches!(
-                    it.call,
+                    call.call,
                     Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
                 )
         })),
@@ -43,7 +43,7 @@ pub fn shown(
 }
 
 fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet<Blob> {
-    let is_within = |it: &&Operation| period.contains(&it.invoked);
+    let is_within = |operation: &&Operation| period.contains(&operation.invoked);
     let renewed = BTreeSet::from_iter(
         history.calls_of(app).filter(is_within).filter_map(|it| Some(it.renewal()?.0)),
     );

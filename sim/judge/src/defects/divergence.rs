@@ -183,10 +183,12 @@ impl<'a> Case<'a> {
     pub fn repeated_entries_after_a_defragmentation(&self) -> bool {
         self.crashes().any(|(member, at)| {
             let own = self.earlier().filter(|it| it.member == member);
-            own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(|it| {
-                let writes = self.writes_at(it.invoked);
-                self.follows_from(&writes, at, |it| it.ahead == member && it.by <= writes.len())
-            })
+            own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(
+                |defragmentation| {
+                    let writes = self.writes_at(defragmentation.invoked);
+                    self.follows_from(&writes, at, |it| it.ahead == member && it.by <= writes.len())
+                },
+            )
         })
     }
 
@@ -204,16 +206,17 @@ impl<'a> Case<'a> {
     pub fn refused_transaction_was_applied(&self) -> bool {
         use Refusal::{Compacted, FutureRevision};
         let history = &self.run.history;
-        let refused = history.operations.iter().filter(|it| {
-            matches!(completion(it), Completion::Refused(Compacted | FutureRevision))
-                && it.call.is_mutation()
-                && ranges(&it.call).any(|range| range.revision > 0)
+        let refused = history.operations.iter().filter(|txn| {
+            matches!(completion(txn), Completion::Refused(Compacted | FutureRevision))
+                && txn.call.is_mutation()
+                && ranges(&txn.call).any(|range| range.revision > 0)
         });
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
-            let fits = |it: &Regression| {
+            let fits = |regression: &Regression| {
                 let own = refused.iter().filter(|it| it.member == txn.member);
-                it.behind == txn.member && it.by <= own.filter(|txn| txn.invoked <= it.at).count()
+                regression.behind == txn.member
+                    && regression.by <= own.filter(|txn| txn.invoked <= regression.at).count()
             };
             let mut others = history.processes.iter().filter(|process| {
                 process.member != txn.member

@@ -197,7 +197,7 @@ impl<'a> Case<'a> {
     fn lacks_only_what_followed_a_removal(&self, read: &Operation, id: u64) -> bool {
         let removals =
             self.earlier().filter(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
-        let revision = |it: &Operation| Some(it.reply()?.header.revision);
+        let revision = |operation: &Operation| Some(operation.reply()?.header.revision);
         removals.take(1).any(|removal| {
             self.earlier()
                 .filter(|it| it.precedes(removal))
@@ -219,10 +219,12 @@ impl<'a> Case<'a> {
             else {
                 return false;
             };
-            let may_interfere = |it: &Operation| {
-                it.call.is_mutation()
-                    && !read.precedes(it)
-                    && (range.serializable || it.reply().is_none() || !it.precedes(read))
+            let may_interfere = |operation: &Operation| {
+                operation.call.is_mutation()
+                    && !read.precedes(operation)
+                    && (range.serializable
+                        || operation.reply().is_none()
+                        || !operation.precedes(read))
             };
             range.streamed
                 && range.revision < 0
@@ -261,7 +263,7 @@ impl<'a> Case<'a> {
         self.exited_with(None, SNAPSHOT_ASSERTION)
             && roles.rfind(|it| it.at <= *at).is_some_and(|it| it.role == RaftRole::Leader)
             && exits.any(|exit| {
-                let words = exit.reason.split(|it: char| !it.is_ascii_digit());
+                let words = exit.reason.split(|character: char| !character.is_ascii_digit());
                 let mut numbers = words.filter_map(|it| it.parse::<u64>().ok());
                 numbers.next().zip(numbers.next()).is_some_and(|(own, sent)| own > sent)
             })
@@ -359,8 +361,9 @@ impl<'a> Case<'a> {
     /// snapshot, such an event.
     pub fn future_watch_began_early(&self) -> bool {
         let Some((_, &Watch { start_revision: start, .. })) = self.watch() else { return false };
-        let has_event =
-            |it: &Watched| it.message.events.iter().any(|it| it.kv.mod_revision < start);
+        let has_event = |response: &Watched| {
+            response.message.events.iter().any(|it| it.kv.mod_revision < start)
+        };
         self.received().next().is_some_and(|created| created.message.revision + 1 < start)
             && (self.has_message(|it| it.message.progress && it.message.revision + 1 < start)
                 || self.has_message(has_event) && self.watch_saw_a_snapshot())
@@ -403,9 +406,9 @@ impl<'a> Case<'a> {
             || self.was_watch_disturbed(recently);
         is_prompt
             && self.watch_saw_a_snapshot()
-            && self.has_message(|it| {
+            && self.has_message(|response| {
                 self.compactions().any(|(_, compact_revision)| {
-                    it.message
+                    response.message
                         == WatchMessage {
                             canceled: true,
                             compact_revision,
@@ -420,7 +423,8 @@ impl<'a> Case<'a> {
     /// confirmation.
     pub fn first_events_lack_previous_values(&self) -> bool {
         let Some(created) = self.received().next() else { return false };
-        let has_previous = |it: &&Watched| it.message.events.iter().any(|it| it.prev_kv.is_some());
+        let has_previous =
+            |response: &&Watched| response.message.events.iter().any(|it| it.prev_kv.is_some());
         let first = self.received().find(has_previous).map_or(Time::NEVER, |it| it.at);
         let later = self
             .run
@@ -428,18 +432,18 @@ impl<'a> Case<'a> {
             .operations
             .iter()
             .filter(|it| created.at <= it.invoked && it.call.is_linearizable());
-        let revision_before = |it: &Operation| {
-            let reply = it.reply()?;
+        let revision_before = |operation: &Operation| {
+            let reply = operation.reply()?;
             Some(
                 reply.header.revision
-                    - i64::from(taken(&it.call, reply).steps.iter().any(Step::is_change)),
+                    - i64::from(taken(&operation.call, reply).steps.iter().any(Step::is_change)),
             )
         };
         let newest = later.filter_map(revision_before).min().unwrap_or(i64::MAX);
-        self.has_message(|it| {
-            it.at <= first
-                && !has_previous(&it)
-                && it.message.events.last().is_some_and(|it| it.kv.mod_revision <= newest)
+        self.has_message(|response| {
+            response.at <= first
+                && !has_previous(&response)
+                && response.message.events.last().is_some_and(|it| it.kv.mod_revision <= newest)
         })
     }
 }

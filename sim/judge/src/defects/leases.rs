@@ -208,8 +208,10 @@ impl<'a> Case<'a> {
                 && (recently <= began
                     || faults
                         .any(|it| it.from <= began.after(catch_up) && recently <= it.felt_until))
-                && !own.any(|it| {
-                    it.call.is_linearizable() && it.reply().is_some() && it.precedes(answer)
+                && !own.any(|request| {
+                    request.call.is_linearizable()
+                        && request.reply().is_some()
+                        && request.precedes(answer)
                 })
         };
         // Without recorded roles, the rule has already required a change of term.
@@ -233,8 +235,8 @@ impl<'a> Case<'a> {
             let Some(Body::Metrics(metrics)) = page.reply().map(|it| &it.body) else {
                 return false;
             };
-            let own = self.earlier().filter(|it| {
-                it.member == page.member && matches!(it.call, Call::LeaseKeepAlive { .. })
+            let own = self.earlier().filter(|renewal| {
+                renewal.member == page.member && matches!(renewal.call, Call::LeaseKeepAlive { .. })
             });
             metrics.sum(UNAVAILABLE_RENEWALS) <= Some(own.count() as i64)
         };

@@ -33,8 +33,9 @@ impl Case<'_> {
     }
 
     pub fn only_lacks_leases_of_keys_only_ranges(&self) -> bool {
-        let is_spoiled = |it: &Operation| {
-            ranges(&it.call).any(|it| it.keys_only) && self.is_affected(it.member, it.completed)
+        let is_spoiled = |operation: &Operation| {
+            ranges(&operation.call).any(|it| it.keys_only)
+                && self.is_affected(operation.member, operation.completed)
         };
         let remaining = || {
             let mut history = self.run.history.clone();

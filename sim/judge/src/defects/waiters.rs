@@ -19,25 +19,28 @@ impl Case<'_> {
     /// break since one whose token was revoked or had expired.
     pub fn waited_beside_an_invalid_token(&self) -> bool {
         let history = &self.run.history;
-        let is_refused =
-            |it: &&Operation| is_waiter(it) && error_of(it).map(bare) == Some(INVALID_TOKEN);
+        let is_refused = |operation: &&Operation| {
+            is_waiter(operation) && error_of(operation).map(bare) == Some(INVALID_TOKEN)
+        };
         let Some(refused) = self.cited().find(is_refused) else { return false };
         let mut others = Vec::from_iter(
             self.earlier().filter(|it| it.member == refused.member && is_waiter(it)),
         );
         others.sort_by_key(|it| Reverse(it.completed));
         let mut since = refused.invoked;
-        let mut unbroken = others.into_iter().take_while(|it| {
-            let overlaps = since < it.completed;
-            since = since.min(it.invoked);
+        let mut unbroken = others.into_iter().take_while(|waiter| {
+            let overlaps = since < waiter.completed;
+            since = since.min(waiter.invoked);
             overlaps
         });
         self.is_affected(refused.member, refused.completed)
-            && unbroken.any(|it| {
-                let borrowed =
-                    Operation { login: login_of(history, it).map(|it| it.id), ..refused.clone() };
+            && unbroken.any(|waiter| {
+                let borrowed = Operation {
+                    login: login_of(history, waiter).map(|it| it.id),
+                    ..refused.clone()
+                };
                 may_lack_token(history, &borrowed)
-                    || refused.completed.since(it.invoked).as_secs()
+                    || refused.completed.since(waiter.invoked).as_secs()
                         >= history.settings.auth_token_ttl_s
             })
     }

@@ -55,9 +55,9 @@ impl Defect {
     /// the catalog is taken to have what the newest one has not fixed.
     pub fn range_of(&self, release: Release) -> Option<&Affected> {
         let release = release.min(Release { minor: NEWEST_MINOR, patch: u32::MAX });
-        self.releases.iter().find(|it| {
-            let is_unfixed = it.fixed.is_none_or(|fixed| release.patch < fixed);
-            release.minor == it.first.minor && release >= it.first && is_unfixed
+        self.releases.iter().find(|affected| {
+            let is_unfixed = affected.fixed.is_none_or(|fixed| release.patch < fixed);
+            release.minor == affected.first.minor && release >= affected.first && is_unfixed
         })
     }
 
@@ -72,6 +72,7 @@ impl Defect {
 
 /// The known defects that any of these releases has.
 pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
-    let is_present = |it: &&Defect| releases.iter().any(|release| it.range_of(*release).is_some());
+    let is_present =
+        |defect: &&Defect| releases.iter().any(|release| defect.range_of(*release).is_some());
     DEFECTS.iter().filter(is_present).collect()
 }

@@ -66,7 +66,9 @@ impl Users {
             | AuthCall::RoleGrant { role, .. }
             | AuthCall::RoleGet { role } => no_role(role),
             AuthCall::RoleRevoke { role, key, range_end } => no_role(role).or_else(|| {
-                let is_other = |it: &Permission| (&it.key, &it.range_end) != (key, range_end);
+                let is_other = |permission: &Permission| {
+                    (&permission.key, &permission.range_end) != (key, range_end)
+                };
                 self.roles[role].iter().all(is_other).then_some(NOT_GRANTED)
             }),
             AuthCall::Enable

@@ -24,8 +24,9 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
         let mut starts = history.facts().processes.starts(failed.member);
         old_term < new_term || starts.any(|at| outage.contains(&at))
     };
-    let has_failed = |it: &&Operation| {
-        it.outcome.is_some() && matches!(completion(it), Completion::Failed | Completion::Unknown)
+    let has_failed = |operation: &&Operation| {
+        operation.outcome.is_some()
+            && matches!(completion(operation), Completion::Failed | Completion::Unknown)
     };
     let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
     let (read, member) = (describe::operation(failed), describe::member(history, failed.member));

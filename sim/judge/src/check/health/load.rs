@@ -39,17 +39,20 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
     let History { operations, watched, members, .. } = health.history;
     let takes = |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
     let size = |kv: &KeyValue| kv.key.0.len() + kv.value.0.len();
-    let requests = operations.iter().map(|it| {
-        let read = match it.reply().map(|it| &it.body) {
+    let requests = operations.iter().map(|request| {
+        let read = match request.reply().map(|it| &it.body) {
             Some(Body::Range(range)) => range.kvs.iter().map(size).sum(),
             Some(Body::Snapshot { size_bytes, .. }) => *size_bytes as usize,
             _ => 0,
         };
-        (it.invoked, takes(payloads(&it.call).iter().sum::<usize>() * members.len() + read))
+        (
+            request.invoked,
+            takes(payloads(&request.call).iter().sum::<usize>() * members.len() + read),
+        )
     });
-    let events = watched.iter().map(|it| {
-        let took = takes(it.message.events.iter().map(|it| size(&it.kv)).sum());
-        (it.at.before(took), took)
+    let events = watched.iter().map(|response| {
+        let took = takes(response.message.events.iter().map(|it| size(&it.kv)).sum());
+        (response.at.before(took), took)
     });
     let mut busy = Vec::from_iter(requests.chain(events).map(|(at, took)| (at, at.after(took))));
     busy.sort_unstable();

@@ -207,7 +207,7 @@ impl<'a> Health<'a> {
 
     /// The quiet period in which the member is a survivor at this time, if any.
     pub(super) fn quiet_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
-        let holds = |it: &&QuietPeriod| (it.healed..=it.until).contains(&at);
+        let holds = |period: &&QuietPeriod| (period.healed..=period.until).contains(&at);
         self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
     }
 

@@ -89,8 +89,10 @@ impl Health<'_> {
     /// its link had a fault, since the stream's last response.
     pub(in crate::check) fn dead_stream(&self, watch: &Operation) -> Option<Waiver> {
         let History { operations, watched, .. } = self.history;
-        let stream = |it: &Operation| match &it.call {
-            Call::Watch(own) if own.stream > 0 => Some((it.member, own.stream, own.require_leader)),
+        let stream = |operation: &Operation| match &operation.call {
+            Call::Watch(own) if own.stream > 0 => {
+                Some((operation.member, own.stream, own.require_leader))
+            }
             _ => None,
         };
         let own = Some(stream(watch)?);
@@ -99,8 +101,9 @@ impl Health<'_> {
             earlier.iter().rfind(|it| stream(&operations[it.op.0 as usize]) == own).map(|it| it.at);
         let since =
             last.or_else(|| Some(operations.iter().find(|it| stream(it) == own)?.invoked))?;
-        let breaks = |it: &&Window| {
-            it.disconnects(watch.member) || it.scope == Scope::link(Some(watch.member), None)
+        let breaks = |window: &&Window| {
+            window.disconnects(watch.member)
+                || window.scope == Scope::link(Some(watch.member), None)
         };
         self.during(since, watch.invoked)
             .find(breaks)
@@ -120,14 +123,14 @@ impl Health<'_> {
             let served = Vec::from_iter(
                 self.history.members.indices().map(|it| Served::by(self.history, it)),
             );
-            let of = |it: &Served| {
-                let others = match spans.at(it.member) {
+            let of = |own: &Served| {
+                let others = match spans.at(own.member) {
                     Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
-                        without_leader(self, spans, &causes, it)
+                        without_leader(self, spans, &causes, own)
                     }
-                    _ => during_any_fault(self, &causes, it, &served),
+                    _ => during_any_fault(self, &causes, own, &served),
                 };
-                Excuses::of(self, it, &causes, others)
+                Excuses::of(self, own, &causes, others)
             };
             served.iter().map(of).collect()
         });
@@ -149,8 +152,9 @@ impl Excuses {
     fn of(health: &Health<'_>, served: &Served, causes: &[Window], others: Vec<Excuse>) -> Excuses {
         let member = served.member;
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
-        let excuse =
-            |it: &Window| served.excuse(health, it.waiver(), (noticeable(health, it), it.until));
+        let excuse = |window: &Window| {
+            served.excuse(health, window.waiver(), (noticeable(health, window), window.until))
+        };
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
 
@@ -251,8 +255,10 @@ fn keeps_its_quorum(history: &History, causes: &[Window]) -> bool {
     let processes = &history.processes;
     history.facts().processes.data_changes.is_empty()
         && causes.iter().all(|it| it.exemption != Exemption::MembershipChange)
-        && processes.iter().all(|it| {
-            processes.iter().all(|other| it.member != other.member || it.flags == other.flags)
+        && processes.iter().all(|process| {
+            processes
+                .iter()
+                .all(|other| process.member != other.member || process.flags == other.flags)
         })
 }
 

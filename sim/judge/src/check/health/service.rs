@@ -108,7 +108,9 @@ fn changes<'a>(
     let Processes { downtimes, power_losses, .. } = &health.history.facts().processes;
     changes.extend(power_losses.iter().map(|&(at, host)| (at, Change::PowerLost(host))));
     changes.extend(downtimes.iter().map(|down| (down.from, Change::Exited(down.host))));
-    let voters = |it: &'a Voters| (it.since, Change::Voters(it.member, &it.voters));
+    let voters = |configuration: &'a Voters| {
+        (configuration.since, Change::Voters(configuration.member, &configuration.voters))
+    };
     changes.extend(health.configurations.iter().map(voters));
     changes.extend(windows().map(|window| (window.until, Change::Ends(window))));
     changes.retain(|(at, _)| *at != Time::NEVER);

@@ -59,8 +59,9 @@ impl SpaceEstimate {
 fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let refused =
         history.operations.iter().filter(|it| it.outcome.as_ref().is_some_and(is_no_space_error));
-    let is_disarmed =
-        |it: &Operation| disarmed(history, it.completed).is_some_and(|at| at < operation.invoked);
+    let is_disarmed = |other: &Operation| {
+        disarmed(history, other.completed).is_some_and(|at| at < operation.invoked)
+    };
     let cost = |put: &Put| PUT_OVERHEAD + (put.key.0.len() + put.value.0.len()) as u64;
     let mut largest = 0;
     for earlier in refused.filter(|it| !operation.precedes(it)) {
@@ -82,10 +83,10 @@ fn quota_by(history: &History, at: Time) -> u64 {
 fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
     history.operations.iter().any(|raise| {
         let Call::AlarmRaise(entry) = &raise.call else { return false };
-        let disarms = |it: &Operation| {
-            matches!(&it.call, Call::AlarmDisarm(it) if it == entry)
-                && raise.precedes(it)
-                && it.precedes(operation)
+        let disarms = |other: &Operation| {
+            matches!(&other.call, Call::AlarmDisarm(other) if other == entry)
+                && raise.precedes(other)
+                && other.precedes(operation)
         };
         let is_disarmed = || raise.reply().is_some() && answered(history).any(disarms);
         entry.alarm == Alarm::NoSpace

@@ -115,8 +115,8 @@ fn inherit(
     let writes = held.iter().filter_map(|entry| entry.op);
     // Who made a write follows from the logins before it, which no entry names.
     let last = writes.clone().map(|op| history.operations[op.0 as usize].invoked).max();
-    let is_login = |it: &&Operation| {
-        matches!(it.call, Call::Authenticate { .. }) && Some(it.completed) <= last
+    let is_login = |operation: &&Operation| {
+        matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
     };
     let logins = parent.effects().history.operations.iter().filter(is_login).map(|it| it.id);
     for op in writes.chain(logins) {

@@ -45,12 +45,12 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             free: BTreeMap::new(),
         };
         matching.inherit(history, &owners, &internals.committed, generation);
-        let is_candidate = |it: &&Operation| {
-            let is_own = |at| owners.member(it.member, at) == generation;
-            is_logged(&it.call)
-                && is_unattributed(history, internals, it)
-                && !taken.contains(&it.id)
-                && (is_own(it.invoked) || is_own(it.completed))
+        let is_candidate = |operation: &&Operation| {
+            let is_own = |at| owners.member(operation.member, at) == generation;
+            is_logged(&operation.call)
+                && is_unattributed(history, internals, operation)
+                && !taken.contains(&operation.id)
+                && (is_own(operation.invoked) || is_own(operation.completed))
         };
         let mut coming = history.operations.iter().filter(is_candidate).peekable();
         for entry in &mut log {
@@ -77,7 +77,8 @@ pub(in crate::check) fn is_unattributed(
 /// Why entries that were matched by content may contradict a correct history, if they may.
 pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
-    let is_old = |it: &ServerProcess| it.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
+    let is_old =
+        |process: &ServerProcess| process.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
     let has_other_permissions = match internals.is_inferred {
         true => history.preexisting() > 0 || history.processes.iter().any(is_old),
         false => of_apps.clone().next().is_some(),
@@ -93,9 +94,10 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
 
 /// Whether authentication may be enabled at some time of a run.
 pub(in crate::check) fn uses_authentication(history: &History) -> bool {
-    let enables = |it: &Operation| matches!(&it.call, Call::Auth(it) if **it == AuthCall::Enable);
-    let is_guarded =
-        |it: &Restored| it.content.as_ref().map_or(history.imported > 0, |it| it.is_guarded);
+    let enables = |operation: &Operation| matches!(&operation.call, Call::Auth(operation) if **operation == AuthCall::Enable);
+    let is_guarded = |restored: &Restored| {
+        restored.content.as_ref().map_or(history.imported > 0, |it| it.is_guarded)
+    };
     history.external.is_some()
         || history.restored.iter().any(is_guarded)
         || history.operations.iter().any(enables)
@@ -233,10 +235,10 @@ impl Matching<'_> {
             call,
             Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::LeaseGrant { .. }
         );
-        let may_own = |it: &&Operation| {
-            it.invoked <= entry.at
-                && is_same_request(call, &it.call)
-                && (is_of_clients || matches!(completion(it), Completion::Answered(_)))
+        let may_own = |operation: &&Operation| {
+            operation.invoked <= entry.at
+                && is_same_request(call, &operation.call)
+                && (is_of_clients || matches!(completion(operation), Completion::Answered(_)))
         };
         let free = self.free.entry(bucket(call)).or_default();
         entry.op = free.iter().rposition(may_own).map(|at| free.remove(at).id);

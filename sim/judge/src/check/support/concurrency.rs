@@ -117,8 +117,8 @@ impl Entrants {
     /// Whether only this operation can have created the key by the time it completed.
     pub fn is_first(&self, operation: &Operation, key: &Blob) -> bool {
         // The member's requests for the operation share its client and its time.
-        let is_no_rival = |it: &(ClientId, Time)| {
-            *it == (operation.client, operation.invoked) || it.1 > operation.completed
+        let is_no_rival = |entrant: &(ClientId, Time)| {
+            *entrant == (operation.client, operation.invoked) || entrant.1 > operation.completed
         };
         self.0.get(key).is_some_and(|all| all.iter().all(is_no_rival))
     }

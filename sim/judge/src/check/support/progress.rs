@@ -54,10 +54,14 @@ impl<'a> Progress<'a> {
             let sent = Time(status.at.0.saturating_sub(1));
             progress.note(status.member, sent, (status.at, status.applied));
         }
-        for it in
+        for operation in
             history.operations.iter().filter(|it| it.reply().is_some() && it.call.is_linearizable())
         {
-            progress.note(it.member, it.invoked, (it.completed, progress.committed(it.invoked)));
+            progress.note(
+                operation.member,
+                operation.invoked,
+                (operation.completed, progress.committed(operation.invoked)),
+            );
         }
         for marks in progress.reached.values_mut() {
             marks.sort_unstable();

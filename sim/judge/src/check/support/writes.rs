@@ -67,8 +67,9 @@ impl<'a> Writes<'a> {
 
     /// Whether a request, or the end of another lease, may have deleted a put before a read.
     fn may_be_deleted(&self, (write, put): Write<'_>, read: &Operation) -> bool {
-        let is_between =
-            |it: &Operation| !read.precedes(it) && (it.reply().is_none() || !it.precedes(write));
+        let is_between = |operation: &Operation| {
+            !read.precedes(operation) && (operation.reply().is_none() || !operation.precedes(write))
+        };
         let is_leased = |other: &Put| other.lease != 0 && other.lease != put.lease;
         put.ignore_lease
             || self.deletions.iter().rev().any(|(it, span)| is_between(it) && span.holds(&put.key))

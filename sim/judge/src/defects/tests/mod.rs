@@ -143,9 +143,9 @@ fn the_fix_may_be_in_a_later_minor_version() {
 
 #[test]
 fn the_guide_has_the_table() {
-    let span = |it: &Affected| match it.fixed {
-        Some(fixed) => format!("{} to 3.{}.{}", it.first, it.first.minor, fixed - 1),
-        None => format!("3.{}", it.first.minor),
+    let span = |affected: &Affected| match affected.fixed {
+        Some(fixed) => format!("{} to 3.{}.{}", affected.first, affected.first.minor, fixed - 1),
+        None => format!("3.{}", affected.first.minor),
     };
     let guide = include_str!("../../../../../docs/real-etcd.md");
     for Defect { name, what, releases, fix, .. } in DEFECTS {

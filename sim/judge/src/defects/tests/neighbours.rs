@@ -351,9 +351,15 @@ fn a_range_of_keys_only_lacks_nothing_but_leases() {
 fn a_stream_mixes_only_revisions_that_were_written_meanwhile() {
     let script = |revision, written_at, value| {
         let mut script = Script::new();
-        let mut kvs = Vec::from_iter((0..11).map(|it| {
-            script.put(2 * it as u64, 2 * it as u64 + 1, &format!("k{it:x}"), "a", it + 2);
-            kv(&format!("k{it:x}"), "a", it + 2, it + 2, 1)
+        let mut kvs = Vec::from_iter((0..11).map(|number| {
+            script.put(
+                2 * number as u64,
+                2 * number as u64 + 1,
+                &format!("k{number:x}"),
+                "a",
+                number + 2,
+            );
+            kv(&format!("k{number:x}"), "a", number + 2, number + 2, 1)
         }));
         kvs[0].value = Blob::text(value);
         script.put(written_at, written_at + 5, "k0", "b", 13);

@@ -77,8 +77,11 @@ pub(in crate::check) fn report_external(external: &External, health: &Health<'_>
     let errors = health.history.own_operations().filter_map(|it| Some((it, error_of(it)?)));
     let cancelled =
         health.history.watched.iter().filter(|it| is_auth_error(&it.message.cancel_reason));
-    let cancelled = cancelled.map(|it| {
-        (&health.history.operations[it.op.0 as usize], it.message.cancel_reason.as_str())
+    let cancelled = cancelled.map(|response| {
+        (
+            &health.history.operations[response.op.0 as usize],
+            response.message.cancel_reason.as_str(),
+        )
     });
     let errors = Vec::from_iter(
         errors.chain(cancelled).filter(|(_, text)| Refusal::from_text(text).is_none()),

@@ -12,8 +12,9 @@ const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
 /// Checks the member additions that were sent to a leader.
 pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report) {
-    let is_addition =
-        |it: &&Operation| matches!(it.call, Call::MemberAdd { .. }) && it.outcome.is_some();
+    let is_addition = |operation: &&Operation| {
+        matches!(operation.call, Call::MemberAdd { .. }) && operation.outcome.is_some()
+    };
     for operation in history.operations.iter().filter(is_addition) {
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =

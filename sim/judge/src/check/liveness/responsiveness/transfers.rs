@@ -33,12 +33,13 @@ pub(super) fn check(
         let mut own = states().filter(|it| it.member == member && it.at >= requested);
         let is_deposed = own.any(|state| state.role != RaftRole::Leader);
         // An event in the meantime may have aborted the transfer.
-        let intervenes = |it: &&Window| {
-            let is_own = it.exemption == Exemption::MemberDown && it.scope == Scope::Member(member);
-            it.from >= requested
-                && it.impairs()
+        let intervenes = |window: &&Window| {
+            let is_own =
+                window.exemption == Exemption::MemberDown && window.scope == Scope::Member(member);
+            window.from >= requested
+                && window.impairs()
                 && !is_own
-                && !matches!(it.scope, Scope::Link(None, _))
+                && !matches!(window.scope, Scope::Link(None, _))
         };
         let aborted = health.during(requested, ended).find(intervenes).map(Window::waiver);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader.since(requested)));

@@ -85,8 +85,9 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
                 || facts.processes.data_changes.iter().any(|it| it.at <= operation.completed)
         }
     };
-    let is_raised =
-        |it: &&Operation| raises(&it.call) && !operation.precedes(it) && !is_disarmed(it);
+    let is_raised = |other: &&Operation| {
+        raises(&other.call) && !operation.precedes(other) && !is_disarmed(other)
+    };
     has_cause
         || known.changes.iter().any(is_raised)
         || known.snapshots().flat_map(|it| &it.alarms).any(|it| it.alarm == alarm)
@@ -97,11 +98,11 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
 fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     let history = known.history;
     let is_nameless =
-        |it: &AuthCall| matches!(it, AuthCall::UserAdd { user, .. } if user.is_empty());
+        |change: &AuthCall| matches!(change, AuthCall::UserAdd { user, .. } if user.is_empty());
     if matches!(&operation.call, Call::Auth(it) if is_nameless(it) || !is_auth_error(text)) {
         return Ok(());
     }
-    let enables = |it: &Call| matches!(it, Call::Auth(it) if **it == AuthCall::Enable);
+    let enables = |call: &Call| matches!(call, Call::Auth(call) if **call == AuthCall::Enable);
     require!(
         known.may_follow(operation, enables) || known.snapshots().any(|it| it.is_guarded),
         "authentication was never enabled"

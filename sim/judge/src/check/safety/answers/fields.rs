@@ -161,7 +161,8 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
 /// An observer learns of each leader, and of each of its values, at most once and in order
 /// (contract-api.md, section 10.3).
 fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
-    let position = |it: &Observation| (it.kv.create_revision, it.kv.mod_revision);
+    let position =
+        |observation: &Observation| (observation.kv.create_revision, observation.kv.mod_revision);
     require!(
         all.is_sorted_by(|one, next| position(one) < position(next)),
         "it shows a leader or a value that is no newer than the one before"
@@ -272,9 +273,9 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
         !is_fresh || floor <= compacted.max(0),
         "its compact revision is {compacted}, but the member had compacted {floor}"
     );
-    let has_happened = known.timeline.is_none_or(|it| {
-        compacted <= it.compact_revision_by(operation.completed)
-            && (compacted < 0 || known.log.is_none() || it.compacted(compacted).is_some())
+    let has_happened = known.timeline.is_none_or(|timeline| {
+        compacted <= timeline.compact_revision_by(operation.completed)
+            && (compacted < 0 || known.log.is_none() || timeline.compacted(compacted).is_some())
     });
     require!(
         compacted >= -1 && has_happened,
@@ -301,8 +302,8 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
             alarm.name()
         );
     }
-    for raise in known.changes.iter().filter(|it| {
-        operation.call == Call::AlarmList && it.reply().is_some() && it.precedes(operation)
+    for raise in known.changes.iter().filter(|change| {
+        operation.call == Call::AlarmList && change.reply().is_some() && change.precedes(operation)
     }) {
         let Call::AlarmRaise(alarm) = raise.call else { continue };
         require!(

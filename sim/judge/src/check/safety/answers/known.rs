@@ -199,10 +199,10 @@ impl<'a> Known<'a> {
             Some((Body::Members { added: Some(id), .. }, own)) => own.iter().any(|it| it.1 == *id),
             _ => true,
         };
-        self.changes.iter().any(|it| {
-            matches!(it.call, Call::MemberAdd { is_learner: true, .. })
-                && !operation.precedes(it)
-                && is_own(it)
+        self.changes.iter().any(|addition| {
+            matches!(addition.call, Call::MemberAdd { is_learner: true, .. })
+                && !operation.precedes(addition)
+                && is_own(addition)
         })
     }
 
@@ -216,9 +216,9 @@ impl<'a> Known<'a> {
     /// recorded.
     pub(super) fn may_be_named(&self, name: &str) -> bool {
         let History { processes, restored, .. } = self.history;
-        let gives = |it: &ServerProcess| {
-            let founders = it.flag("initial-cluster").unwrap_or_default().split(',');
-            it.flag("name").is_none_or(|own| own == name)
+        let gives = |process: &ServerProcess| {
+            let founders = process.flag("initial-cluster").unwrap_or_default().split(',');
+            process.flag("name").is_none_or(|own| own == name)
                 || founders.filter_map(|it| it.split_once('=')).any(|it| it.0 == name)
         };
         processes.is_empty() || !restored.is_empty() || processes.iter().any(gives)

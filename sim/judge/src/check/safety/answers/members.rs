@@ -46,8 +46,9 @@ pub(super) fn member_list(
         known.first_list.and_then(|it| Some(&it.reply()?.body))
         && known.has_fixed_members
     {
-        let is_kept =
-            |it: &MemberEntry| find(it.id).is_some_and(|own| own.peer_urls == it.peer_urls);
+        let is_kept = |entry: &MemberEntry| {
+            find(entry.id).is_some_and(|own| own.peer_urls == entry.peer_urls)
+        };
         require!(
             first.len() == members.len() && first.iter().all(is_kept),
             "its members differ from those of the first list, but nobody has changed them"
@@ -91,15 +92,18 @@ pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
 
 /// Without recorded roles, compares the leader in a status with earlier answers of the same term.
 fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
-    let term = |it: &Operation| it.reply().map(|it| (it.header.cluster_id, it.header.raft_term));
+    let term = |operation: &Operation| {
+        operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
+    };
     let earlier = &known.statuses[..known.statuses.partition_point(|it| it.id < operation.id)];
     if let Some(last) = earlier.last().filter(|it| term(it) == term(operation))
         && let Some(&Body::Status { leader: named @ 1.., .. }) = last.reply().map(|it| &it.body)
     {
         // During an election, a header's term lags behind the leader.
         let during = (last.invoked, last.completed.max(operation.completed));
-        let is_excused =
-            |it: &Operation| known.health.excuse(it.member, Needs::Quorum, during).is_some();
+        let is_excused = |operation: &Operation| {
+            known.health.excuse(operation.member, Needs::Quorum, during).is_some()
+        };
         require!(
             named == leader || is_excused(last) || is_excused(operation),
             "it names {leader:x} as the leader, but op {} names {named:x} in the same term",
@@ -130,11 +134,11 @@ pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit 
     let is_whole = known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
         && (health.knows_voters() || known.identities.is_some())
         && known.history.facts().disturbances().all(|at| operation.completed < at)
-        && processes.iter().all(|it| {
-            it.started < during.0
+        && processes.iter().all(|process| {
+            process.started < during.0
                 && health
                     .excuse(
-                        it.member,
+                        process.member,
                         Needs::Quorum,
                         (during.0, operation.invoked.before(CLOCK_RESOLUTION)),
                     )

@@ -59,8 +59,10 @@ pub(super) fn check(history: &History, report: &mut Report) {
             // The header is from the campaign's start. Its rivals are gone in later answers.
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
                 let mut later = history.operations[operation.id.0 as usize..].iter();
-                let later = later.find(|it| {
-                    operation.precedes(it) && it.call.is_linearizable() && it.reply().is_some()
+                let later = later.find(|next| {
+                    operation.precedes(next)
+                        && next.call.is_linearizable()
+                        && next.reply().is_some()
                 });
                 require_gone(
                     0..=own - 1,
@@ -104,8 +106,13 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
             }
         }
         if let Body::Observed(observed) = &reply.body {
-            observed.iter().for_each(|it| {
-                note(&it.kv.key, it.kv.create_revision, it.kv.mod_revision, operation)
+            observed.iter().for_each(|observation| {
+                note(
+                    &observation.kv.key,
+                    observation.kv.create_revision,
+                    observation.kv.mod_revision,
+                    operation,
+                )
             });
         }
     }

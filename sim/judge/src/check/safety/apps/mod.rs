@@ -125,7 +125,7 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
         );
         let lease = leases::of_holder(history, internals, earlier, next.from);
         let overlap = next.from..next.until.min(earlier.until);
-        let is_paused = |it: &Tenure<'_>| is_paused_throughout(history, it.app, &overlap);
+        let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
         let (rule, text) = match lease {
             _ if is_paused(next) || is_paused(earlier) && lease.is_none_or(|it| !it.1) => {
                 let name = &next.holding.name;
@@ -155,11 +155,11 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
 /// time that it then needs to notice.
 fn is_paused_throughout(history: &History, app: &App, period: &Range<Time>) -> bool {
     const NOTICES_WITHIN: Duration = Duration::from_secs(2);
-    history.facts().faults.of_kind(FaultKind::Pause).any(|it| {
-        app.host.is_some_and(|host| it.fault.members.contains(&host))
+    history.facts().faults.of_kind(FaultKind::Pause).any(|pause| {
+        app.host.is_some_and(|host| pause.fault.members.contains(&host))
             && history
-                .ttl_of(app, it.from)
-                .is_some_and(|ttl| it.from.after(ttl / 2) <= period.start)
-            && period.end <= it.to.after(NOTICES_WITHIN)
+                .ttl_of(app, pause.from)
+                .is_some_and(|ttl| pause.from.after(ttl / 2) <= period.start)
+            && period.end <= pause.to.after(NOTICES_WITHIN)
     })
 }

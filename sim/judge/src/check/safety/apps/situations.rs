@@ -47,11 +47,11 @@ impl Subject<'_> {
             Situation::LostAnswer => {
                 let committed =
                     BTreeSet::from_iter(self.internals.committed.iter().filter_map(|it| it.op));
-                calls.any(|it| {
-                    it.call.is_mutation()
-                        && matches!(it.outcome, Some(Outcome::Unknown(_)))
-                        && committed.contains(&it.id)
-                        && is_outlived(it)
+                calls.any(|other| {
+                    other.call.is_mutation()
+                        && matches!(other.outcome, Some(Outcome::Unknown(_)))
+                        && committed.contains(&other.id)
+                        && is_outlived(other)
                 })
             }
             Situation::ShortPartition => {
@@ -62,15 +62,18 @@ impl Subject<'_> {
             }
             Situation::ShortPause => pauses.any(|it| self.outlasts_ttl(it) == Some(false)),
             Situation::LongPause => pauses.any(|it| self.outlasts_ttl(it) == Some(true)),
-            Situation::BrokenWatch => watches_of(history, app).iter().any(|it| {
-                it.operation.reply().is_none() && it.is_broken(history) && is_outlived(it.operation)
+            Situation::BrokenWatch => watches_of(history, app).iter().any(|watch| {
+                watch.operation.reply().is_none()
+                    && watch.is_broken(history)
+                    && is_outlived(watch.operation)
             }),
             Situation::CompactedWatch => self.has_compacted_watch(),
             Situation::LeaderlessMember => {
                 let election = 2 * Duration::from_millis(history.settings.election_timeout_ms);
                 calls.any(|call| {
-                    self.isolations(call.member).any(|it| {
-                        it.from.after(election).max(call.invoked) < it.to.min(call.completed)
+                    self.isolations(call.member).any(|isolation| {
+                        isolation.from.after(election).max(call.invoked)
+                            < isolation.to.min(call.completed)
                     })
                 })
             }
@@ -150,9 +153,11 @@ impl Subject<'_> {
             self.isolations(self.host)
                 .filter(|cut| compactions.clone().any(|it| cut.is_active(it.invoked))),
         );
-        watches_of(self.history, self.app).iter().any(|it| {
-            it.is_compacted()
-                || cuts.iter().any(|cut| (it.created..=it.operation.completed).contains(&cut.from))
+        watches_of(self.history, self.app).iter().any(|watch| {
+            watch.is_compacted()
+                || cuts
+                    .iter()
+                    .any(|cut| (watch.created..=watch.operation.completed).contains(&cut.from))
         })
     }
 

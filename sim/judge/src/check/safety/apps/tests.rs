@@ -11,7 +11,7 @@ use detsim_spec::model::Model;
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.
 fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
-    let ms = |it: u64| Time(it * 1_000_000);
+    let ms = |millis: u64| Time(millis * 1_000_000);
     let timed = |(from, to, claim)| TimedClaim { earliest: ms(from), latest: ms(to), claim };
     let app = |(host, claims): (MemberIndex, Vec<_>)| App {
         host: Some(host),

@@ -25,8 +25,10 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
     for broken in watches.iter().filter(|it| it.is_broken(history)) {
         let (ended, exited) =
             (broken.operation.completed, end_of_process(history, app, broken.operation));
-        let successors = watches.iter().filter(|it| {
-            it.span() == broken.span() && ended < it.operation.completed && it.created < exited
+        let successors = watches.iter().filter(|successor| {
+            successor.span() == broken.span()
+                && ended < successor.operation.completed
+                && successor.created < exited
         });
         let Some(next) = successors.clone().next() else { continue };
         report.count(&[Rule::SkippedEvents, Rule::WatchGap], 1);
@@ -60,12 +62,12 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
 /// Whether a process has tried to read a watch's keys when it resumed that, and still at its end.
 fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time) -> bool {
     let has_tried = |at: Time| {
-        history.calls_of(app).any(|it| {
-            let Call::Range(range) = &it.call else { return false };
-            it.reply().is_none()
+        history.calls_of(app).any(|call| {
+            let Call::Range(range) = &call.call else { return false };
+            call.reply().is_none()
                 && watch.span().holds(&range.key)
-                && it.invoked <= at.after(RETRY).min(exited)
-                && at.before(RETRY) <= it.completed
+                && call.invoked <= at.after(RETRY).min(exited)
+                && at.before(RETRY) <= call.completed
         })
     };
     has_tried(watch.created) && has_tried(exited)

@@ -76,12 +76,12 @@ impl<'a> Authorization<'a> {
             return Vec::new();
         };
         let [.., phase] = self.phases_in(case.ended, case.ended) else { return Vec::new() };
-        let near = self.history.operations.iter().filter(|it| {
-            (phase.from <= it.invoked && it.completed < phase.to)
-                && it.member != own.member
-                && is_allowed(it) == Some(!allowed)
-                && needs(it) == needs(own)
-                && self.callers(it, it.completed) == [case.caller]
+        let near = self.history.operations.iter().filter(|other| {
+            (phase.from <= other.invoked && other.completed < phase.to)
+                && other.member != own.member
+                && is_allowed(other) == Some(!allowed)
+                && needs(other) == needs(own)
+                && self.callers(other, other.completed) == [case.caller]
         });
         let members: BTreeSet<_> = near.map(|it| it.member).collect();
         members.into_iter().map(|it| describe::member(self.history, it).to_string()).collect()

@@ -48,7 +48,8 @@ pub(in crate::check) fn check(
     {
         return report.finish();
     }
-    let may_have_users = |it: &Restored| it.content.as_ref().is_none_or(|it| it.has_users);
+    let may_have_users =
+        |restored: &Restored| restored.content.as_ref().is_none_or(|it| it.has_users);
     if history.imported > 0 && history.restored.first().is_none_or(may_have_users) {
         report.unknown(
             Unknown::Users,
@@ -384,8 +385,10 @@ impl<'a> Authorization<'a> {
     /// Whether every login that the operation may have used was invalid before its invocation.
     fn is_logged_out(&self, operation: &Operation, ended: Time) -> bool {
         let is_revoked = |(at, user): &(Time, &str)| {
-            self.expulsions.iter().any(|it| {
-                it.user == *user && *at <= it.invoked && it.completed <= operation.invoked
+            self.expulsions.iter().any(|expulsion| {
+                expulsion.user == *user
+                    && *at <= expulsion.invoked
+                    && expulsion.completed <= operation.invoked
             })
         };
         match (self.own_login(operation), self.logins_by(operation.invoked).checked_sub(1)) {

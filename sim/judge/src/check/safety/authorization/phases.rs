@@ -95,7 +95,9 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
         return Some(log.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
     }
     log.last().filter(|last| last.index == log.len() as u64)?;
-    let is_open = |it: &&Operation| matches!(it.call, Call::Auth(_)) && !is_acknowledged(it);
+    let is_open = |operation: &&Operation| {
+        matches!(operation.call, Call::Auth(_)) && !is_acknowledged(operation)
+    };
     let open: Vec<&Operation> = history.operations.iter().filter(is_open).collect();
     let mut times = BTreeMap::new();
     for (entry, by) in log.iter().zip(applied_by(history, internals)) {

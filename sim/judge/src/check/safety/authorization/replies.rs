@@ -27,31 +27,32 @@ fn claim<'a>(
 pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> Option<Claim<'a>> {
     match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
-            claim(Rule::NotAllowed, "logged in with a wrong password", |it| {
-                it.accepts(user, password)
+            claim(Rule::NotAllowed, "logged in with a wrong password", |users| {
+                users.accepts(user, password)
             })
         }
         (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
-            claim(Rule::Denied, "was refused with the right password", |it| {
-                !it.accepts(user, password)
+            claim(Rule::Denied, "was refused with the right password", |users| {
+                !users.accepts(user, password)
             })
         }
         (Call::Authenticate { .. }, Outcome::Fail(text)) if text == NOT_ENABLED => {
-            claim(Rule::WrongAuthReply, "was told that authentication is not enabled", |it| {
-                !it.is_enabled
+            claim(Rule::WrongAuthReply, "was told that authentication is not enabled", |users| {
+                !users.is_enabled
             })
         }
         (_, Outcome::Ok(Reply { body: Body::AuthStatus { is_enabled, .. }, .. })) => {
-            claim(Rule::WrongAuthReply, "got a wrong auth status", |it| {
-                it.is_enabled == *is_enabled
+            claim(Rule::WrongAuthReply, "got a wrong auth status", |users| {
+                users.is_enabled == *is_enabled
             })
         }
         (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => claim(
             Rule::WrongAuthReply,
             "got an error that contradicts the current users and roles",
-            |it| {
-                let of_callers = callers.iter().filter_map(|user| it.refusal_of_caller((*user)?));
-                of_callers.chain(it.refusal(call)).any(|refusal| refusal == *text)
+            |users| {
+                let of_callers =
+                    callers.iter().filter_map(|user| users.refusal_of_caller((*user)?));
+                of_callers.chain(users.refusal(call)).any(|refusal| refusal == *text)
             },
         ),
         // What the role `root` grants depends on the release.
@@ -63,8 +64,9 @@ pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> O
             if let Body::Permissions(permissions) = &mut body {
                 permissions.sort_unstable();
             }
-            let holds = move |it: &Users| {
-                it.refusal(call).is_none() && it.listing(call).is_none_or(|listed| listed == body)
+            let holds = move |users: &Users| {
+                users.refusal(call).is_none()
+                    && users.listing(call).is_none_or(|listed| listed == body)
             };
             claim(Rule::WrongAuthReply, "got a response that contradicts the auth state", holds)
         }

@@ -50,11 +50,11 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
 fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
     let started = history.process_of(list)?.started;
     let earlier = history.operations[..list.id.0 as usize].iter().rev();
-    earlier.take_while(|it| it.invoked >= started).find(|it| {
-        it.member == list.member
-            && it.call.is_linearizable()
-            && it.reply().is_some()
-            && it.precedes(list)
+    earlier.take_while(|it| it.invoked >= started).find(|earlier_call| {
+        earlier_call.member == list.member
+            && earlier_call.call.is_linearizable()
+            && earlier_call.reply().is_some()
+            && earlier_call.precedes(list)
     })
 }
 

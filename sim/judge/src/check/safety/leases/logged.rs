@@ -52,8 +52,8 @@ impl Logged<'_> {
     /// The last grant or renewal, of those acknowledged `by` then, that promises a lease beyond
     /// `end`.
     fn promise<'a>(&self, life: &Life<'a>, by: Time, end: Time) -> Option<&'a Operation> {
-        life.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|it| {
-            let since = self.terms.counts_from(it);
+        life.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
+            let since = self.terms.counts_from(renewal);
             end < since.after(self.clocks.at_least(life.ttl, since, end))
         })
     }

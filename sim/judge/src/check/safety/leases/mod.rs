@@ -115,7 +115,8 @@ fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
 /// Checks that an ID which a member chooses is free. It is made of the member's ID, the time at
 /// which its process started, and a counter.
 fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
-    let is_chosen = |it: &&Operation| matches!(it.call, Call::LeaseGrant { id: 0, .. });
+    let is_chosen =
+        |operation: &&Operation| matches!(operation.call, Call::LeaseGrant { id: 0, .. });
     let grants = history.operations.iter().filter(is_chosen);
     let (refused, others): (Vec<_>, Vec<_>) =
         grants.partition(|it| is_refused(it, Refusal::LeaseExists));
@@ -216,8 +217,10 @@ fn unaware(answer: &Operation, change: &Operation, health: &Health<'_>) -> Optio
 /// Whether a renewal may have overtaken a change that a follower has just acknowledged. Since 3.7,
 /// a leader renews a lease that it knows without waiting to apply committed entries.
 fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> bool {
-    let leads = |it: &Leadership| {
-        it.member == change.member && it.holds(change.completed) && it.holds(answer.completed)
+    let leads = |leadership: &Leadership| {
+        leadership.member == change.member
+            && leadership.holds(change.completed)
+            && leadership.holds(answer.completed)
     };
     matches!(answer.call, Call::LeaseKeepAlive { .. })
         && answer.invoked < change.completed.after(health.bounds.election())

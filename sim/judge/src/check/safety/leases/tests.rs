@@ -378,9 +378,11 @@ fn a_denial_between_two_terms_that_follows_the_grant_at_once_has_a_rule_of_its_o
     };
     assert_eq!(before_election(&|it| look(it, 2 * S, -1)), ["grant-unseen"]);
     assert_eq!(before_election(&|it| renew(it, 2 * S, 0)), ["expired-early"]);
-    let after_a_write = |it: &mut Script| [attach(it, S, "0", 2), look(it, 2 * S, -1)][1];
+    let after_a_write =
+        |script: &mut Script| [attach(script, S, "0", 2), look(script, 2 * S, -1)][1];
     assert_eq!(before_election(&after_a_write), ["expired-early"]);
-    let before_a_read = |it: &mut Script| [look(it, 2 * S, -1), read(it, 3 * S, &[], 1)][0];
+    let before_a_read =
+        |script: &mut Script| [look(script, 2 * S, -1), read(script, 3 * S, &[], 1)][0];
     assert_eq!(before_election(&before_a_read), ["expired-early"]);
 }
 

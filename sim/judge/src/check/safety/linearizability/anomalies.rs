@@ -17,7 +17,8 @@ use crate::check::support::writes::Writes;
 /// Returns one violation for each wrong answer. Where the pass could only say that an answer is
 /// wrong, its anomaly replaces that.
 pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
-    let is_vague = |it: &Violation| matches!(it.rule, Rule::WrongReply | Rule::WrongRevision);
+    let is_vague =
+        |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
     let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
     let mut all = [exact, anomalies(history), vague].concat();
     let mut answers = BTreeSet::new();
@@ -57,7 +58,7 @@ fn anomalies(history: &History) -> Vec<Violation> {
         else {
             continue;
         };
-        let revision = |it: &Operation| it.reply().map(|reply| reply.header.revision);
+        let revision = |operation: &Operation| operation.reply().map(|reply| reply.header.revision);
         let is_seen_later =
             last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
         let is_lost = revision(write) <= revision(read) && !is_seen_later;

@@ -232,7 +232,7 @@ impl<'a> Search<'a> {
     fn due_revision(&mut self) -> i64 {
         let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
         let is_settled =
-            |it: &usize| self.is_placed[*it] || self.items.required[*it].met.1 < passed;
+            |item: &usize| self.is_placed[*item] || self.items.required[*item].met.1 < passed;
         while self.by_due.get(self.due).is_some_and(is_settled) {
             self.due += 1;
         }

@@ -462,8 +462,9 @@ impl<'a> Pass<'a> {
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
     fn out_of_time(&mut self, first: Placed, second: Placed) {
         let (early, late) = (self.operation(first.op), self.operation(second.op));
-        let is_read = |it: &Operation| {
-            self.entry_of[it.id.0 as usize].is_none() && it.call.is_linearizable_read()
+        let is_read = |operation: &Operation| {
+            self.entry_of[operation.id.0 as usize].is_none()
+                && operation.call.is_linearizable_read()
         };
         let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
         let late_text = describe::operation(late);

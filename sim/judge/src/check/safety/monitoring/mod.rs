@@ -140,10 +140,10 @@ fn revision<'a>(
     // etcd's `debugging` metrics are not promised to exist.
     let Some(shown) = metrics.sum(REVISION) else { return };
     report.count(&[Rule::WrongGauge], 1);
-    let contradicts = |it: &'a Operation| {
-        let told = it.reply()?.header.revision;
-        (it.precedes(page) && told > shown || page.precedes(it) && told < shown)
-            .then_some((it, told))
+    let contradicts = |operation: &'a Operation| {
+        let told = operation.reply()?.header.revision;
+        (operation.precedes(page) && told > shown || page.precedes(operation) && told < shown)
+            .then_some((operation, told))
     };
     if let Some((operation, told)) = answered.find_map(contradicts) {
         let order = if told > shown { "before" } else { "after" };

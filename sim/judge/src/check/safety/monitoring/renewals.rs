@@ -26,17 +26,17 @@ pub(super) fn check(
         fault.members.contains(&page.member)
             || fault.links.iter().any(|(from, to)| from.is_none() || to.is_none())
     });
-    let unanswered = history.operations.iter().filter(|it| {
-        matches!(it.call, Call::LeaseKeepAlive { .. })
-            && it.member == page.member
-            && it.completed >= began
-            && !page.precedes(it)
-            && it.reply().is_none()
+    let unanswered = history.operations.iter().filter(|renewal| {
+        matches!(renewal.call, Call::LeaseKeepAlive { .. })
+            && renewal.member == page.member
+            && renewal.completed >= began
+            && !page.precedes(renewal)
+            && renewal.reply().is_none()
     });
-    let is_cancelled = |it: &&Operation| {
-        it.outcome.as_ref().is_some_and(is_client_timeout)
-            && it.completed.since(it.invoked) < REQUEST_TIMEOUT_MIN
-            && led <= it.invoked
+    let is_cancelled = |operation: &&Operation| {
+        operation.outcome.as_ref().is_some_and(is_client_timeout)
+            && operation.completed.since(operation.invoked) < REQUEST_TIMEOUT_MIN
+            && led <= operation.invoked
     };
     let (cancelled, failed): (Vec<_>, Vec<_>) = unanswered.partition(is_cancelled);
     if let Some(first) = cancelled.first()

@@ -98,9 +98,13 @@ pub(super) struct Tallies<'a> {
 impl<'a> Tallies<'a> {
     pub fn of(history: &'a History, member: MemberIndex) -> Tallies<'a> {
         let own = history.operations.iter().filter(|it| it.member == member);
-        let events = history.watched.iter().filter_map(|it| {
-            let watch = &history.operations[it.op.0 as usize];
-            (watch.member == member).then_some((watch.invoked, it.at, it.message.events.len()))
+        let events = history.watched.iter().filter_map(|response| {
+            let watch = &history.operations[response.op.0 as usize];
+            (watch.member == member).then_some((
+                watch.invoked,
+                response.at,
+                response.message.events.len(),
+            ))
         });
         Tallies {
             added: own.map(|it| (it, TALLIES.each_ref().map(|tally| (tally.adds)(it)))).collect(),

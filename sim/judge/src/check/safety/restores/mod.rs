@@ -165,10 +165,10 @@ fn stale_file(
 
 /// A snapshot holds the keys that its source cluster had at its revision.
 fn content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
-    let is_comparable = |it: &&Imported| {
-        it.revision > history.imported
+    let is_comparable = |content: &&Imported| {
+        content.revision > history.imported
             && source.basis != Basis::Log
-            && source.is_certain_at(it.revision)
+            && source.is_certain_at(content.revision)
     };
     let Some(&Imported { revision, .. }) = restored.content.as_ref().filter(is_comparable) else {
         return;
@@ -268,8 +268,9 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
         let new = answered.iter().find(|(_, generation, _)| *generation == at + 1);
         let Some((by, _, reply)) = new else { continue };
         let cluster = reply.header.cluster_id;
-        let is_old =
-            |it: &&(&Operation, usize, &Reply)| it.1 <= at && it.2.header.cluster_id == cluster;
+        let is_old = |operation: &&(&Operation, usize, &Reply)| {
+            operation.1 <= at && operation.2.header.cluster_id == cluster
+        };
         if let Some((old, ..)) = answered.iter().find(is_old) {
             let text = format!(
                 "{} was not restored and {} was, and both answer as members of cluster \
@@ -419,8 +420,9 @@ fn given_again(stores: &[Store<'_>], timelines: &[Option<&Timeline>], report: &m
                      {:?}: fencing with that token admits both",
                     kv.key
                 );
-                let shown = [earlier, generation].map(|it| {
-                    it.calls
+                let shown = [earlier, generation].map(|store| {
+                    store
+                        .calls
                         .history
                         .operations
                         .iter()

@@ -53,7 +53,8 @@ pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterat
     for sample in &record.internals.samples {
         last.insert(sample.member, sample);
     }
-    let is_there = move |it: &&Sample| it.generation == generation && runs.contains(&it.member);
+    let is_there =
+        move |sample: &&Sample| sample.generation == generation && runs.contains(&sample.member);
     last.into_values().filter(is_there)
 }
 

@@ -45,9 +45,13 @@ impl<'a> Uninterrupted<'a> {
         let (history, internals) = (&record.history, &record.internals);
         let owners = Owners::of(history, Some(internals));
         let mut applied = BTreeMap::new();
-        for it in &internals.applied {
-            let key = (owners.member(it.member, it.at), it.cluster, it.index);
-            applied.entry(key).or_insert(*it);
+        for application in &internals.applied {
+            let key = (
+                owners.member(application.member, application.at),
+                application.cluster,
+                application.index,
+            );
+            applied.entry(key).or_insert(*application);
         }
         let run = View::of(history, Some(internals));
         let known = |store: &Store<'_>| {
@@ -80,7 +84,7 @@ impl<'a> Uninterrupted<'a> {
     /// The first difference before the crash.
     fn before(&self, other: &RunRecord, until: Time) -> Option<String> {
         let (ours, theirs) = (&self.record.history, &other.history);
-        let requested = |it: &&Operation| it.invoked < until;
+        let requested = |operation: &&Operation| operation.invoked < until;
         let mut others = theirs.operations.iter().take_while(requested);
         for operation in ours.operations.iter().take_while(requested) {
             let Some(same) = others.next() else {
@@ -132,21 +136,26 @@ impl<'a> Uninterrupted<'a> {
     fn states(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let owners = Owners::of(&other.history, Some(&other.internals));
         let again = other.internals.applied.iter().filter(|it| it.at >= until);
-        for it in again {
-            let key = (owners.member(it.member, it.at), it.cluster, it.index);
+        for application in again {
+            let key = (
+                owners.member(application.member, application.at),
+                application.cluster,
+                application.index,
+            );
             let Some(first) = self.applied.get(&key).filter(|first| first.at < until) else {
                 continue;
             };
-            let is_same =
-                (first.term, first.revision, first.digest) == (it.term, it.revision, it.digest);
+            let is_same = (first.term, first.revision, first.digest)
+                == (application.term, application.revision, application.digest);
             if !is_same {
-                let differs = replicas::difference(&other.history, &other.internals, (first, it));
+                let differs =
+                    replicas::difference(&other.history, &other.internals, (first, application));
                 let what = format!(
                     "entry {} had been applied before the crash, and leads to a different state \
                      after it: {differs}",
-                    it.index
+                    application.index
                 );
-                return Some((what, vec![first.member, it.member]));
+                return Some((what, vec![first.member, application.member]));
             }
         }
         None
@@ -211,15 +220,15 @@ impl<'a> Uninterrupted<'a> {
     fn members(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let last = self.record.history.restored.len();
         let changes = |record: &RunRecord| {
-            record.history.operations.iter().any(|it| {
+            record.history.operations.iter().any(|operation| {
                 let is_change = matches!(
-                    it.call,
+                    operation.call,
                     Call::MemberAdd { .. }
                         | Call::MemberRemove { .. }
                         | Call::MemberUpdate { .. }
                         | Call::MemberPromote { .. }
                 );
-                let is_over = it.completed < until && is_certain(it);
+                let is_over = operation.completed < until && is_certain(operation);
                 is_change && !is_over
             })
         };
@@ -249,7 +258,7 @@ fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time)
 
 /// Whether two operations have the same request and, if either ended before `until`, outcome.
 fn is_alike(one: &Operation, other: &Operation, until: Time) -> bool {
-    let has_ended = |it: &Operation| it.completed < until;
+    let has_ended = |operation: &Operation| operation.completed < until;
     if has_ended(one) || has_ended(other) {
         return one == other;
     }

@@ -55,7 +55,9 @@ impl<'a> Leaders<'a> {
     /// Whether a member had a leader throughout `from..=to`.
     fn had_one(&self, member: MemberIndex, from: Time, to: Time) -> bool {
         // etcd's server learns of a leader some time after its raft node has logged it.
-        let confirms = |it: &&StatusSample| it.member == member && it.at <= from && it.leader != 0;
+        let confirms = |status: &&StatusSample| {
+            status.member == member && status.at <= from && status.leader != 0
+        };
         let confirmed = |all: &[StatusSample]| Some(all.iter().rfind(confirms)?.at);
         let Some(from) = self.statuses.map_or(Some(from), confirmed) else { return false };
         let states = &self.states[member];

@@ -25,7 +25,8 @@ fn is_served(operation: &Operation) -> bool {
 impl Promises<'_> {
     pub(super) fn token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
-        let may_have_effect = |it: &&Operation| !matches!(it.outcome, Some(Outcome::Fail(_)));
+        let may_have_effect =
+            |operation: &&Operation| !matches!(operation.outcome, Some(Outcome::Fail(_)));
         let changes = operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
         let changes: Vec<&Operation> = changes.filter(may_have_effect).collect();
         // Without authentication, tokens are ignored.

@@ -15,9 +15,12 @@ use detsim_spec::describe;
 
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let history = log.history;
-    let is_of_operator = |it: &&Operation| {
-        it.call.is_membership_change()
-            || matches!(it.call, Call::Auth(_) | Call::AlarmDisarm(_) | Call::Downgrade { .. })
+    let is_of_operator = |operation: &&Operation| {
+        operation.call.is_membership_change()
+            || matches!(
+                operation.call,
+                Call::Auth(_) | Call::AlarmDisarm(_) | Call::Downgrade { .. }
+            )
     };
     let unused = history.operations.iter().filter(is_of_operator).collect();
     let mut reasons = Reasons { history, unused, names: BTreeMap::new(), version: 0, target: None };
@@ -80,8 +83,9 @@ impl<'a> Reasons<'a> {
                 "a member had run only older versions",
             ),
             Command::Attributes { name, client_urls, .. } => {
-                let advertises = |it: &ServerProcess| {
-                    it.flag("advertise-client-urls")
+                let advertises = |process: &ServerProcess| {
+                    process
+                        .flag("advertise-client-urls")
                         .is_none_or(|urls| addresses(urls) == addresses(&client_urls.join(",")))
                 };
                 (

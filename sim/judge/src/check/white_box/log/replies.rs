@@ -168,8 +168,9 @@ impl<'a> Claims<'a> {
             // Its key was created by the call, so only a deletion since then explains this.
             _ if ["election: not leader", "mutex: session is expired"].contains(&text) => {
                 let since = self.log.effect(from).revision + 1;
-                claim(rule, self.log.written(operation.completed), move |it| {
-                    it.model
+                claim(rule, self.log.written(operation.completed), move |state| {
+                    state
+                        .model
                         .changes_between(since, i64::MAX)
                         .iter()
                         .any(|it| it.is_delete && it.kv.key == contender.key())
@@ -183,12 +184,12 @@ impl<'a> Claims<'a> {
         let (local, current) =
             (self.log.reached(operation.member, operation), self.log.committed(operation.invoked));
         match (&operation.call, &reply.body) {
-            (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, current, move |it| {
-                let active = &it.replay.alarms;
+            (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, current, move |state| {
+                let active = &state.replay.alarms;
                 match call {
                     Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
                     Call::AlarmDisarm(alarm) => {
-                        matches!(it.next, Some(Command::Client(next)) if next == call)
+                        matches!(state.next, Some(Command::Client(next)) if next == call)
                             && listed.iter().eq(active.iter().filter(|it| *it == alarm))
                     }
                     _ => {
@@ -209,23 +210,23 @@ impl<'a> Claims<'a> {
             }
             // The hash of an earlier revision may be one that was kept from a compaction.
             (Call::HashKv { revision: 0 }, &Body::HashKv { compact_revision, .. }) => {
-                claim(Rule::WrongStatus, local, move |it| {
-                    it.model.compact_revision().max(0) == compact_revision.max(0)
+                claim(Rule::WrongStatus, local, move |state| {
+                    state.model.compact_revision().max(0) == compact_revision.max(0)
                 })
             }
             (_, &Body::AuthStatus { is_enabled, revision })
                 if self.log.history.preexisting() == 0 =>
             {
-                claim(Rule::WrongStatus, current, move |it| {
-                    it.replay.access.status() == (is_enabled, revision)
+                claim(Rule::WrongStatus, current, move |state| {
+                    state.replay.access.status() == (is_enabled, revision)
                 })
             }
             (
                 Call::Downgrade { action: DowngradeAction::Validate, .. },
                 Body::Downgrade { version },
-            ) => claim(Rule::WrongStatus, local, |it| {
-                it.is_downgrading != Some(true)
-                    && it.version.is_none_or(|it| Some(it) == Release::minor_of(version))
+            ) => claim(Rule::WrongStatus, local, |state| {
+                state.is_downgrading != Some(true)
+                    && state.version.is_none_or(|it| Some(it) == Release::minor_of(version))
             }),
             (Call::Concurrency(call), body) => {
                 let process = self.log.history.process_of(operation);

@@ -267,10 +267,10 @@ fn expiries_and_checkpoints_keep_the_ttl() {
         it.now = at_s * S;
         it.logs(Command::LeaseExpired { id: 7 });
     });
-    let saves = |it: &mut Server, left_s| {
-        it.leases();
-        it.now = 300 * S;
-        it.logs(Command::LeaseCheckpoints(vec![(7, left_s)]));
+    let saves = |server: &mut Server, left_s| {
+        server.leases();
+        server.now = 300 * S;
+        server.logs(Command::LeaseCheckpoints(vec![(7, left_s)]));
     };
     check("leases/ttl-too-short", [301, 299], saves);
     check("leases/ttl-too-long", [301, 601], saves);
@@ -343,13 +343,13 @@ fn an_alarm_is_needless_if_compactions_have_always_made_room() {
 
 #[test]
 fn a_member_knows_the_members_that_it_has_applied() {
-    let adds = |it: &mut Server, member, is_learner| {
+    let adds = |server: &mut Server, member, is_learner| {
         let change = Some(MembershipChange::AddById { member, is_learner });
-        it.logs(Command::ConfChange { what: String::new(), change });
+        server.logs(Command::ConfChange { what: String::new(), change });
     };
-    let lists = |it: &mut Server, count| {
+    let lists = |server: &mut Server, count| {
         let members = (1..=count).map(|id| MemberEntry { id, ..Default::default() }).collect();
-        it.answers(
+        server.answers(
             Call::MemberList { linearizable: false },
             Body::Members { added: None, members },
         );

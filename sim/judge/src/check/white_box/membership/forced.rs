@@ -12,10 +12,10 @@ pub(super) fn check(history: &History, report: &mut Report) {
             continue;
         };
         let Some(forced) = forced_at(history, operation) else { continue };
-        let may_have_added = |it: &&Operation| {
-            matches!(it.call, Call::MemberAdd { .. })
-                && forced <= it.completed
-                && it.invoked <= operation.completed
+        let may_have_added = |other: &&Operation| {
+            matches!(other.call, Call::MemberAdd { .. })
+                && forced <= other.completed
+                && other.invoked <= operation.completed
         };
         let most = 1 + history.operations.iter().filter(may_have_added).count();
         report.count(&[Rule::WrongList], 1);

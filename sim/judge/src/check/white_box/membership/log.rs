@@ -110,7 +110,9 @@ impl Log {
             };
             if change.is_some() {
                 let (index, at, members) = (entry.index, entry.at, members.clone());
-                let shows = |it: &&StatusSample| it.cluster == entry.cluster && it.applied >= index;
+                let shows = |status: &&StatusSample| {
+                    status.cluster == entry.cluster && status.applied >= index
+                };
                 let first = |all: &[StatusSample]| all.iter().find(shows).map(|it| it.at);
                 let applied_by = rules.statuses.map_or(at, |all| first(all).unwrap_or(Time::NEVER));
                 log.states.push(Configuration { index, at, applied_by, change, members });
@@ -224,8 +226,8 @@ impl Members {
 
     /// Whether a member may have one of these peer URLs.
     pub fn may_use(&self, urls: &[String]) -> bool {
-        self.members.values().any(|it| {
-            it.peer_urls.as_ref().is_none_or(|own| own.iter().any(|it| is_among(it, urls)))
+        self.members.values().any(|member| {
+            member.peer_urls.as_ref().is_none_or(|own| own.iter().any(|it| is_among(it, urls)))
         })
     }
 

@@ -27,8 +27,11 @@ pub(super) fn check<'a>(
     } else {
         None
     };
-    let is_own = |it: &Configuration| {
-        own.is_some() && it.change == own && operation.invoked <= it.at && is_alone()
+    let is_own = |configuration: &Configuration| {
+        own.is_some()
+            && configuration.change == own
+            && operation.invoked <= configuration.at
+            && is_alone()
     };
     if let Some(states @ [.., last]) = states().split(is_own).next()
         && states.iter().all(|it| holds(seen, operation, text, &it.members) == Some(false))

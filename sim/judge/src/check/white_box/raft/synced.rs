@@ -23,7 +23,8 @@ impl Raft<'_> {
     pub(super) fn synced(&mut self, internals: &Internals) {
         self.hard_states(&internals.syncs);
         for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
-            let is_change = |it: &&Committed| matches!(it.command, Command::ConfChange { .. });
+            let is_change =
+                |entry: &&Committed| matches!(entry.command, Command::ConfChange { .. });
             let voters = log.iter().take_while(|it| it.term == 1 && is_change(it)).count();
             let until = log[voters..].iter().find(is_change).map_or(Time::NEVER, |it| it.at);
             let syncs = internals.syncs.iter().filter(|it| it.cluster == log[0].cluster);
@@ -135,9 +136,9 @@ impl Raft<'_> {
         }
         for entry in log {
             let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
-            let Some(put) = operation.filter(|it| {
-                matches!((&it.call, &it.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
-                    && it.completed < until
+            let Some(put) = operation.filter(|request| {
+                matches!((&request.call, &request.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
+                    && request.completed < until
             }) else {
                 continue;
             };

@@ -125,7 +125,8 @@ pub(super) fn explain(
 fn since(internals: &Internals, applied: &Applied) -> String {
     let Applied { at, cluster, member, incarnation, index, .. } = *applied;
     let seconds = at.0 as f64 / 1e9;
-    let of_process = |it: &&Applied| (it.member, it.incarnation) == (member, incarnation);
+    let of_process =
+        |applied: &&Applied| (applied.member, applied.incarnation) == (member, incarnation);
     if incarnation > 0 && internals.applied.iter().find(of_process) == Some(applied) {
         return format!("its restart at {seconds:.3} s (entry {index})");
     }
@@ -186,8 +187,9 @@ fn has_changed(
     predicate: fn(&Command) -> bool,
 ) -> bool {
     let (first, last) = (one.index.min(other.index), one.index.max(other.index));
-    let between =
-        |it: &&Committed| it.cluster == one.cluster && (first + 1..=last).contains(&it.index);
+    let between = |entry: &&Committed| {
+        entry.cluster == one.cluster && (first + 1..=last).contains(&entry.index)
+    };
     internals.committed.iter().filter(between).any(|entry| predicate(&entry.command))
 }
 

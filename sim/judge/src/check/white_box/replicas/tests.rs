@@ -166,8 +166,12 @@ fn members_agree_with_the_model() {
 /// The explanation given when `n2` diverges from `n1` after a restart.
 fn restarted(corrupt: impl FnOnce(&mut Sample)) -> String {
     let found = broken(|run| {
-        let again =
-            |it: &Applied| Applied { member: MemberIndex(1), incarnation: 1, digest: 9, ..*it };
+        let again = |applied: &Applied| Applied {
+            member: MemberIndex(1),
+            incarnation: 1,
+            digest: 9,
+            ..*applied
+        };
         run.applied.push(Applied { at: Time(3_000_000_000), ..again(&run.applied[1]) });
         let mut sample = Sample { member: MemberIndex(1), ..run.samples[0].clone() };
         corrupt(&mut sample);

@@ -26,10 +26,10 @@ impl Process<'_> {
                 self.measurements.iter().filter(|it| (since..=period.until).contains(&it.at));
             let samples: Vec<_> = samples.collect();
             let [first, .., last] = samples[..] else { continue };
-            let holds = |it: &Operation| {
-                matches!(it.call, Call::Snapshot { .. } | Call::Defragment)
-                    && it.invoked <= last.at
-                    && it.completed >= since
+            let holds = |operation: &Operation| {
+                matches!(operation.call, Call::Snapshot { .. } | Call::Defragment)
+                    && operation.invoked <= last.at
+                    && operation.completed >= since
             };
             if period.healed.after(self.history.recovery_within(period.until)) > last.at
                 || !period.survivors.contains(&last.member)

@@ -199,8 +199,9 @@ impl Process<'_> {
 
     /// A member that is above its quota acknowledges no put.
     fn quota(&self, report: &mut Report) {
-        let is_above =
-            |it: &ResourceSample| it.quota_bytes.is_some_and(|quota| it.database_bytes >= quota);
+        let is_above = |sample: &ResourceSample| {
+            sample.quota_bytes.is_some_and(|quota| sample.database_bytes >= quota)
+        };
         let above = self.measurements.iter().find(|it| is_above(it));
         let (Some(above), Some(last)) = (above, self.measurements.last()) else { return };
         // A database that has shrunk accepts writes again.

@@ -44,12 +44,15 @@ impl<'a> Changes<'a> {
     pub fn new(upstream: Option<Upstream<'a>>) -> Changes<'a> {
         let mut by_key: BTreeMap<Blob, OfKey<'a>> = BTreeMap::new();
         if let Some(Upstream { timeline, namespace }) = upstream {
-            for it in timeline.model.changes() {
-                if let Some(key) = it.kv.key.0.strip_prefix(namespace)
-                    && !timeline.is_uncertain(it.kv.mod_revision)
+            for change in timeline.model.changes() {
+                if let Some(key) = change.kv.key.0.strip_prefix(namespace)
+                    && !timeline.is_uncertain(change.kv.mod_revision)
                 {
                     let of_key = by_key.entry(Blob(key.into())).or_default();
-                    of_key.insert(it.kv.mod_revision, Change::of(it.is_delete, &it.kv.value));
+                    of_key.insert(
+                        change.kv.mod_revision,
+                        Change::of(change.is_delete, &change.kv.value),
+                    );
                 }
             }
         }

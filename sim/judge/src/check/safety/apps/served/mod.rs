@@ -123,8 +123,8 @@ impl<'a> Server<'a> {
         calls: &[&'a Operation],
         report: &mut Report,
     ) -> (usize, usize) {
-        let is_of_keys = |it: &Call| {
-            matches!(it, Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_))
+        let is_of_keys = |call: &Call| {
+            matches!(call, Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_))
         };
         let of_keys = calls.iter().filter(|it| is_of_keys(&it.call));
         let answered: Vec<_> = of_keys.filter_map(|it| Some((*it, it.reply()?))).collect();

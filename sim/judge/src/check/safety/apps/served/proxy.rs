@@ -11,7 +11,8 @@ use crate::check::safety::linearizability::Timeline;
 /// Whether a server answers for the cluster: it gives the cluster's ID, or else it gives none
 /// and calls the members.
 pub(super) fn is_proxy(history: &History, calls: &[&Operation]) -> bool {
-    let id = |it: &Operation| Some(it.reply()?.header.cluster_id).filter(|id| *id != 0);
+    let id =
+        |operation: &Operation| Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0);
     let given: BTreeSet<u64> = calls.iter().copied().filter_map(id).collect();
     if given.is_empty() {
         return forwarder(history, calls).is_some();
@@ -40,10 +41,10 @@ impl<'a> Upstream<'a> {
         let last = forwarder(history, calls);
         let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
         for (call, own) in calls.iter().filter_map(|it| Some((it, key(it)?))).take(CALLS_MAX) {
-            let mut forwarded = history.operations.iter().filter(|it| {
-                (call.invoked..=call.completed).contains(&it.invoked)
-                    && discriminant(&it.call) == discriminant(&call.call)
-                    && last.is_some_and(|app| app.clients.contains(&it.client))
+            let mut forwarded = history.operations.iter().filter(|forwarded| {
+                (call.invoked..=call.completed).contains(&forwarded.invoked)
+                    && discriminant(&forwarded.call) == discriminant(&call.call)
+                    && last.is_some_and(|app| app.clients.contains(&forwarded.client))
             });
             if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(own)) {
                 *votes.entry(prefix).or_default() += 1;
@@ -55,9 +56,9 @@ impl<'a> Upstream<'a> {
 
     /// Whether comparisons of single keys held at a revision, if that is known.
     pub fn holds(&self, compare: &[Compare], revision: i64) -> Option<bool> {
-        let translate = |it: &Compare| {
-            let key = Blob([self.namespace, &it.key.0].concat().into());
-            it.range_end.is_empty().then(|| Compare { key, ..it.clone() })
+        let translate = |comparison: &Compare| {
+            let key = Blob([self.namespace, &comparison.key.0].concat().into());
+            comparison.range_end.is_empty().then(|| Compare { key, ..comparison.clone() })
         };
         let compare = compare.iter().map(translate).collect::<Option<_>>()?;
         let txn = Call::Txn(Box::new(Txn { compare, ..Txn::default() }));

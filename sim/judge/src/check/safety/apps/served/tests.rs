@@ -16,15 +16,21 @@ const SERVER: MemberIndex = MemberIndex(3);
 /// then written `other` at revision 5.
 fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     let (mut cluster, mut served) = (Script::new(), Script::new());
-    for it in 1..=3 {
-        served.put(10 * it, 10 * it + 5, "k", &it.to_string(), it as i64 + 1);
-        cluster.put(10 * it + 1, 10 * it + 4, "ns/k", &it.to_string(), it as i64 + 1);
+    for number in 1..=3 {
+        served.put(10 * number, 10 * number + 5, "k", &number.to_string(), number as i64 + 1);
+        cluster.put(
+            10 * number + 1,
+            10 * number + 4,
+            "ns/k",
+            &number.to_string(),
+            number as i64 + 1,
+        );
     }
     cluster.put(40, 45, "ns/other", "1", 5);
     more(&mut served);
-    for it in &mut served.history.operations {
-        (it.member, it.client) = (SERVER, ClientId(1));
-        if let Some(Outcome::Ok(reply)) = &mut it.outcome {
+    for operation in &mut served.history.operations {
+        (operation.member, operation.client) = (SERVER, ClientId(1));
+        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = if is_proxy { 1 } else { 2 };
         }
     }
@@ -83,9 +89,9 @@ fn a_write_needs_a_new_revision() {
 #[test]
 fn a_write_of_unknown_outcome_may_show_or_not() {
     for (value, revision) in [("3", 4), ("4", 5)] {
-        let rules = found(false, |it| {
-            it.invoke(46, put("k", "4"));
-            it.get(50, 55, "k", Some(kv("k", value, 2, revision, 0)), revision);
+        let rules = found(false, |served| {
+            served.invoke(46, put("k", "4"));
+            served.get(50, 55, "k", Some(kv("k", value, 2, revision, 0)), revision);
         });
         assert_eq!(rules, [""; 0]);
     }
@@ -94,12 +100,12 @@ fn a_write_of_unknown_outcome_may_show_or_not() {
 #[test]
 fn a_transaction_takes_the_right_branch() {
     let compared = |revision, succeeded| {
-        of_both(|it| {
+        of_both(|served| {
             let (key, range_end, target) =
                 (Blob::text("k"), Blob::default(), Target::Mod(revision));
             let compare = vec![Compare { key, range_end, operator: Operator::Equal, target }];
             let call = Call::Txn(Box::new(Txn { compare, ..Txn::default() }));
-            it.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded, responses: Vec::new() }));
+            served.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded, responses: Vec::new() }));
         })
     };
     assert_eq!(compared(4, true), ["", ""]);
@@ -109,13 +115,13 @@ fn a_transaction_takes_the_right_branch() {
 
 #[test]
 fn a_store_may_leave_out_the_response_of_a_put() {
-    let rules = found(false, |it| {
+    let rules = found(false, |served| {
         let (key, range_end, target) = (Blob::text("k"), Blob::default(), Target::Mod(4));
         let success = vec![TxnOp::Put(Put { key: key.clone(), ..Put::default() })];
         let compare = vec![Compare { key, range_end, operator: Operator::Equal, target }];
         let call = Call::Txn(Box::new(Txn { compare, success, ..Txn::default() }));
-        it.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded: true, responses: Vec::new() }));
-        it.get(60, 65, "k", Some(kv("k", "", 2, 5, 0)), 5);
+        served.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded: true, responses: Vec::new() }));
+        served.get(60, 65, "k", Some(kv("k", "", 2, 5, 0)), 5);
     });
     assert_eq!(rules, [""; 0]);
 }
@@ -123,15 +129,20 @@ fn a_store_may_leave_out_the_response_of_a_put() {
 #[test]
 fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
     let watched = |revisions: &[i64], seconds: u64| {
-        of_both(|it| {
-            let op = it.invoke(1, Call::Watch(Watch { key: Blob::text("k"), ..Watch::default() }));
-            it.watched(op, 2, WatchMessage { revision: 1, created: true, ..Default::default() });
+        of_both(|served| {
+            let op =
+                served.invoke(1, Call::Watch(Watch { key: Blob::text("k"), ..Watch::default() }));
+            served.watched(
+                op,
+                2,
+                WatchMessage { revision: 1, created: true, ..Default::default() },
+            );
             for &revision in revisions {
                 let kv = kv("k", &(revision - 1).to_string(), 2, revision, 0);
                 let events = vec![Event { is_delete: false, kv, prev_kv: None }];
-                it.watched(op, 50, WatchMessage { revision, events, ..Default::default() });
+                served.watched(op, 50, WatchMessage { revision, events, ..Default::default() });
             }
-            it.history.ended = us(seconds * 1_000_000);
+            served.history.ended = us(seconds * 1_000_000);
         })
     };
     assert_eq!(watched(&[2, 3, 4], 60), ["", ""]);

@@ -85,7 +85,8 @@ impl<'a> Received<'a> {
             (0, created) => first_event.min(created.saturating_add(1)),
             (start, _) => start,
         };
-        let is_wanted = |it: &Change<'_>| !if *it == Change::Delete { no_delete } else { no_put };
+        let is_wanted =
+            |change: &Change<'_>| !if *change == Change::Delete { no_delete } else { no_put };
         let all = changes.within(Span::new(key, range_end)).flat_map(|(key, of_key)| {
             of_key.range(first..).filter(|it| is_wanted(it.1)).map(move |(at, _)| (*at, key))
         });

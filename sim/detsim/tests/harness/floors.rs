@@ -22,12 +22,8 @@ const USUAL: [(&str, &str); 8] = [
     ("recovery/lagging", ""),
     ("watch/undelivered", "workload watch"),
     ("leases/expired-late", "workload lease"),
-    ("informers/not-converged", "workload kubernetes"),
 ];
 
-/// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
-/// so no sweep draws it. All other rules must check something in one of the seeds.
-const IDLE: &[&str] = &["informers/stale-cache"];
 
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
@@ -55,7 +51,7 @@ fn every_rule_reaches_its_floor_in_a_sweep() {
     let rules = checkers.flat_map(|checker| {
         checker.rules().map(|rule| format!("{}/{}", checker.name(), rule.name()))
     });
-    let idle = rules.filter(|rule| !checking.contains_key(rule) && !IDLE.contains(&rule.as_str()));
+    let idle = rules.filter(|rule| !checking.contains_key(rule));
     assert_eq!(idle.collect::<Vec<_>>(), [""; 0]);
     for (rule, words) in USUAL {
         let seeds = scripts.iter().filter(|script| script.contains(words)).count();

@@ -81,6 +81,6 @@ pub(super) fn check(
         report.find(rule, Evidence::of(&[before.operation, operation]), text);
     }
     let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
-    report.checked(&rules, carried, "watches that resumed in a restored cluster");
-    report.note(refused, "resumed watches that the restored cluster refused");
+    report.checked(&rules, carried, "client caches kept across a snapshot restore");
+    report.note(refused, "client caches whose watch the restored cluster refused as compacted");
 }

@@ -24,7 +24,6 @@ const USUAL: [(&str, &str); 8] = [
     ("leases/expired-late", "workload lease"),
 ];
 
-
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_rule_reaches_its_floor_in_a_sweep() {

@@ -202,7 +202,7 @@ impl<'a> Case<'a> {
 
     /// A transaction that writes was refused over a range's revision. A member checks that
     /// range only while its client waits. So the peers have applied the transaction, and its own
-    /// member does so when it replays its log. They are a revision ahead for each such transaction.
+    /// member does so when it replays its log. They are then ahead in their revisions.
     pub fn refused_transaction_was_applied(&self) -> bool {
         use Refusal::{Compacted, FutureRevision};
         let history = &self.run.history;
@@ -214,9 +214,14 @@ impl<'a> Case<'a> {
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
             let fits = |regression: &Regression| {
-                let own = refused.iter().filter(|it| it.member == txn.member);
-                regression.behind == txn.member
-                    && regression.by <= own.filter(|txn| txn.invoked <= regression.at).count()
+                // Whether a later transaction or deletion changes a key may depend on the refused one.
+                let since = history
+                    .operations
+                    .iter()
+                    .filter(|it| !it.precedes(txn) && it.invoked <= regression.at);
+                let dependent =
+                    since.filter(|it| it.call.is_mutation() && !matches!(it.call, Call::Put(_)));
+                regression.behind == txn.member && regression.by <= dependent.count()
             };
             let mut others = history.processes.iter().filter(|process| {
                 process.member != txn.member

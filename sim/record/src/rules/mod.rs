@@ -102,7 +102,11 @@ impl Rule {
 
     /// The rule that a finding names. `None` for one of a user's checker or of a later version.
     pub fn named(checker: &str, name: &str) -> Option<Rule> {
-        Rule::of_checker(checker).find(|rule| rule.name() == name)
+        // Jepsen's names mean the same in a user's checker.
+        [checker, "linearizability"]
+            .into_iter()
+            .flat_map(Rule::of_checker)
+            .find(|rule| rule.name() == name)
     }
 
     /// Its entry in the table.

@@ -92,11 +92,7 @@ mod tests {
         for (former, now) in former_names() {
             let rule = now.split_once('/').and_then(|(checker, rule)| Rule::named(checker, rule));
             assert!(rule.is_some() || now.parse::<Checker>().is_ok(), "{now}");
-            assert!(
-                former
-                    .split_once('/')
-                    .is_none_or(|(checker, rule)| Rule::named(checker, rule).is_none())
-            );
+            assert!(Rule::all().all(|rule| rule.to_string() != former), "{former}");
         }
     }
 

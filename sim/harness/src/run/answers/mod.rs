@@ -201,22 +201,20 @@ fn count(body: &Body) -> i64 {
 }
 
 fn show(outcome: &Outcome) -> String {
-    match outcome {
-        Outcome::Fail(text) => format!("fail \"{text}\""),
-        Outcome::Unknown(text) => format!("unknown \"{text}\""),
-        Outcome::Ok(reply) => {
-            let kvs = keys(&reply.body);
-            let shown = kvs.iter().take(5).map(|kv| detsim_spec::describe::key_value(kv));
-            let other = kvs
-                .is_empty()
-                .then(|| words::body(&reply.body))
-                .filter(|_| !matches!(reply.body, Body::Range(_)));
-            let shown: Vec<String> = shown.chain(other).collect();
-            let revision = reply.header.revision;
-            let total = count(&reply.body);
-            format!("ok revision={revision} count={total} {}", shown.join(", "))
-                .trim_end()
-                .to_owned()
+    let reply = match outcome {
+        Outcome::Fail(text) => return format!("fail \"{text}\""),
+        Outcome::Unknown(text) => return format!("unknown \"{text}\""),
+        Outcome::Ok(reply) => reply,
+    };
+    let content = match &reply.body {
+        Body::LeaseGrant { ttl_s, .. } | Body::LeaseKeepAlive { ttl_s, .. } => {
+            format!("ttl={ttl_s}s")
         }
-    }
+        body @ (Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_)) => {
+            let pairs = Vec::from_iter(keys(body).iter().take(5).map(|kv| describe::key_value(kv)));
+            format!("count={} {}", count(body), pairs.join(", "))
+        }
+        body => words::body(body),
+    };
+    format!("ok revision={} {content}", reply.header.revision).trim_end().to_owned()
 }

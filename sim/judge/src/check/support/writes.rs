@@ -51,12 +51,20 @@ impl<'a> Writes<'a> {
             let shown = BTreeMap::from_iter(reply.kvs.iter().map(|kv| (&kv.key, kv)));
             let bounds = Span::new(&range.key, &range.range_end).bounds();
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
-                let Some((write, revision)) = last_before(puts, read) else { continue };
+                let Some(write) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {
-                    Some(kv) if kv.mod_revision == revision => {
-                        kv.value != write.1.value && !range.keys_only && !write.1.ignore_value
+                    // Members that disagree may also number their revisions differently.
+                    Some(kv)
+                        if kv.value != write.1.value
+                            && !range.keys_only
+                            && !write.1.ignore_value =>
+                    {
+                        let mut sources =
+                            puts.iter().rev().filter(|(_, put)| put.value == kv.value);
+                        sources
+                            .all(|(source, _)| source.reply().is_some() && source.precedes(write.0))
                     }
-                    Some(kv) => (1..revision).contains(&kv.mod_revision),
+                    Some(_) => false,
                     None => is_whole(range, reply) && !self.may_be_deleted(write, read),
                 };
                 missed.extend(is_missed.then_some(write));
@@ -77,14 +85,14 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// The last of a key's puts that was carried out and acknowledged before a read, and its revision.
-fn last_before<'a>(puts: &[Write<'a>], read: &Operation) -> Option<(Write<'a>, i64)> {
+/// The last of a key's puts that was carried out and acknowledged before a read.
+fn last_before<'a>(puts: &[Write<'a>], read: &Operation) -> Option<Write<'a>> {
     let earlier = &puts[..puts.partition_point(|(it, _)| it.invoked <= read.invoked)];
     earlier.iter().rev().filter(|(it, _)| it.precedes(read)).find_map(|&(write, put)| {
         let reply = write.reply()?;
         let is_own =
             |step: &Step<'_>| matches!(step, Step::Put { put: taken, .. } if *taken == put);
         let is_taken = taken(&write.call, reply).steps.iter().any(is_own);
-        is_taken.then_some(((write, put), reply.header.revision))
+        is_taken.then_some((write, put))
     })
 }

@@ -19,11 +19,43 @@ use crate::check::support::writes::Writes;
 pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
     let is_vague =
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
-    let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
+    let suspect = suspect(history, &found);
+    let (mut vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
+    if let Some(refused) = suspect {
+        let clause =
+            format!(". The wrong answers began after {} was refused", describe::operation(refused));
+        for violation in vague.iter_mut().filter(|it| !it.evidence.operations.contains(&refused.id))
+        {
+            violation.evidence.operations.insert(0, refused.id);
+            violation.explanation += &clause;
+        }
+    }
     let mut all = [exact, anomalies(history), vague].concat();
     let mut answers = BTreeSet::new();
     all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
     all
+}
+
+/// The last write that was refused between a member's last right answer and the first wrong one.
+fn suspect<'a>(history: &'a History, found: &[Violation]) -> Option<&'a Operation> {
+    let first =
+        found.iter().min_by_key(|violation| violation.evidence.at)?.evidence.operations.last()?;
+    let wrong = &history.operations[first.0 as usize];
+    let earlier = history
+        .operations
+        .iter()
+        .rev()
+        .filter(|it| it.invoked <= wrong.completed && it.id != wrong.id);
+    let is_right = |other: &&Operation| {
+        other.member == wrong.member
+            && other.call.is_linearizable()
+            && other.reply().is_some()
+            && other.precedes(wrong)
+    };
+    let since = earlier.clone().find(is_right).map_or(Time::ZERO, |right| right.invoked);
+    let mut refused = earlier
+        .filter(|it| since <= it.completed && matches!(completion(it), Completion::Refused(_)));
+    refused.find(|it| it.call.may_put() || deletions(&it.call).next().is_some())
 }
 
 fn anomalies(history: &History) -> Vec<Violation> {
@@ -77,7 +109,7 @@ fn unsourced(
     kv: &KeyValue,
 ) -> Option<Violation> {
     let is_rewritten = writes.of_key(&kv.key).iter().any(|(_, put)| put.ignore_value);
-    if is_rewritten || kv.mod_revision <= history.preexisting() {
+    if is_rewritten && history.preexisting() > 0 || kv.mod_revision <= history.preexisting() {
         return None;
     }
     let mut sources = writes.of_key(&kv.key).iter().filter(|(_, put)| put.value == kv.value);

@@ -23,6 +23,10 @@ const ACCEPTED_KEPT_MAX: usize = 5;
 /// `own` are the checkers that are not built in, by name.
 #[must_use]
 pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
+    if run.history.between_apps.is_some() {
+        run.history.append_served();
+        run.operations = run.history.operations.len() as u64;
+    }
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
     let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
     let data = Data::default();

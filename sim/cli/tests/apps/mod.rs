@@ -223,7 +223,7 @@ fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
 fn an_application_with_a_store_of_its_own_must_keep_its_writes() {
     let store = "--listen-client-urls=http://ADDRESS --advertise-client-urls=http://ADDRESS";
     let workdir = Workdir::new("own-store");
-    for (how, expected) in [("", " 1  passed"), (" wipe", "safety app/write-not-kept")] {
+    for (how, expected) in [("", " 1  passed"), (" wipe", "safety app/lost-write")] {
         let rest = format!("kill p\nstart p{how}\nwait 5s\n");
         let scenario = with_server(store, &rest);
         assert_prints(&workdir, &scenario, "--fail-on=caveats", expected);

@@ -68,6 +68,8 @@ pub(crate) fn unabridged(
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
+    let apart = history.with_served_apart();
+    let history = apart.as_ref().unwrap_or(history);
     let run = View::of(history, internals);
     let exemption = Exemption::ForcedNewCluster;
     let forced = internals.and_then(|internals| Forced::of(history, internals));

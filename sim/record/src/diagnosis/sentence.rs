@@ -80,6 +80,9 @@ fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         "first" => call(first),
         "last" => call(last),
         "revisions" => match revisions(run, finding) {
+            _ if finding.operations.len() == 1 && !finding.is(Rule::LostWrite) => {
+                format!("{} lacks an earlier change", call(last))
+            }
             _ if finding.operations.len() == 1 => {
                 format!("{} has no effect in the committed log", call(first))
             }

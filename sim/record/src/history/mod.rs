@@ -5,6 +5,7 @@ mod facts;
 mod load;
 mod nemesis_event;
 mod process;
+mod served;
 mod situation;
 
 use std::collections::BTreeSet;
@@ -314,11 +315,14 @@ pub struct History {
     /// The applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<App>,
-    /// The calls of etcd's API that applications made to each other, as to a proxy. They are kept
-    /// apart, or a forwarded write would count twice. Only `operations` and `watched` are set. An
+    /// The calls of etcd's API that applications made to each other, as to a proxy, until
+    /// [`History::append_served`] moves them. Only `operations` and `watched` are set. An
     /// operation's member is the callee's host, and its client is the caller's index in `apps`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub between_apps: Option<Box<History>>,
+    /// Once they are moved: the client of the first application in those calls. The others follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_caller: Option<ClientId>,
     /// Operations by number.
     pub operations: Vec<Operation>,
     /// Watch messages in the order received.

@@ -70,6 +70,11 @@ const RENAMED: &[(&str, &str)] = &[
     ("monitoring/calls-miscounted", "monitoring/counter-decreased"),
     ("leases/resurrected", "leases/keys-outlive-lease"),
     ("responsiveness/false-refusal", "responsiveness/needs-no-space responsiveness/not-too-large"),
+    ("app/lost-write", "app/write-not-kept"),
+    ("app/stale-read", "app/stale-answer"),
+    ("app/wrong-reply", "app/wrong-answer"),
+    ("app/reliable", "app/wrong-events"),
+    ("app/undelivered", "app/events-withheld"),
 ];
 
 /// Each former name of a checker or of a `checker/rule`, with the name that replaces it.

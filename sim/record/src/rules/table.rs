@@ -329,11 +329,11 @@ rules! {
     => "A client read a value whose write had failed: {last} saw {first}"
 
     /// An acknowledged write is missing from the committed log, or from all later reads.
-    LostWrite "linearizability" / "lost-write", Safety, Linearizability;
+    LostWrite "linearizability" | "app" / "lost-write", Safety, Linearizability;
     => "An acknowledged write was lost: {revisions}"
 
     /// A linearizable read returns a state from before an operation that preceded it.
-    StaleRead "linearizability" / "stale-read", Safety, Linearizability;
+    StaleRead "linearizability" | "app" / "stale-read", Safety, Linearizability;
     => "[A linearizable read|# linearizable reads] returned stale data: {revisions}"
 
     /// One write is in the log more than once.
@@ -361,11 +361,11 @@ rules! {
     => "A client read a value that nobody had written"
 
     /// A response is not the one that the model gives at its place in the order.
-    WrongReply "linearizability" / "wrong-reply", Safety, Api("2");
+    WrongReply "linearizability" | "app" / "wrong-reply", Safety, Api("2");
     => "The answer to {last} contradicts the writes before it"
 
     /// A response has a revision that the writes before it do not explain.
-    WrongRevision "linearizability" / "wrong-revision", Safety, Api("2");
+    WrongRevision "linearizability" | "app" / "wrong-revision", Safety, Api("2");
     => "A client saw a revision that the writes before it do not explain"
 
     /// The order of the log contradicts the order of requests and responses.
@@ -530,7 +530,7 @@ rules! {
         one that was meant for the older watches of its stream"
 
     /// A watch skips an event.
-    Reliable "watch" / "reliable", Safety, Api("3.10");
+    Reliable "watch" | "app" / "reliable", Safety, Api("3.10");
     => "A watcher missed an event: {last} on {who}"
 
     /// An event arrives twice.
@@ -543,7 +543,7 @@ rules! {
     => "A watcher got the events of one revision in separate responses: {last} on {who}"
 
     /// An event does not match its write.
-    WrongEvent "watch" / "wrong-event", Safety, Api("3.4");
+    WrongEvent "watch" | "app" / "wrong-event", Safety, Api("3.4");
     /// An event is wrong about whether it creates its key.
     IsCreate "watch" / "is-create", Safety, Api("3.4");
     => "A watcher got an event that does not match the write: {last} on {who}"
@@ -648,24 +648,6 @@ rules! {
     => "The metrics of {who} were wrong{after}: {why}"
 
     // Applications. What the cluster did wrong comes first, since it may be the cause.
-
-    /// A proxy or a store loses a write that it has acknowledged.
-    WriteNotKept "app" / "write-not-kept", Safety, Api("2");
-    => "An application that serves etcd's API lost an acknowledged write{after}: {why}"
-
-    /// A proxy or a store answers a linearizable request from an old state.
-    StaleAnswer "app" / "stale-answer", Safety, Api("2");
-    => "An application that serves etcd's API answered from an old state{after}: {why}"
-
-    /// A proxy or a store gives an answer that is wrong for its revision.
-    WrongAnswer "app" / "wrong-answer", Safety, Api("2");
-    => "An application that serves etcd's API gave a wrong answer{after}: {why}"
-
-    /// A proxy or a store skips, repeats or invents a watch event.
-    WrongEvents "app" / "wrong-events", Safety, Api("3.10");
-    /// A proxy or a store has not delivered an event long after the last fault.
-    EventsWithheld "app" / "events-withheld", Liveness, Api("3.10");
-    => "An application that serves etcd's API broke the guarantees of a watch{after}: {why}"
 
     /// Two applications claim to hold the same exclusive resource at once, although the lease of
     /// the first is alive.
@@ -772,7 +754,7 @@ rules! {
 
     /// A watch on a healthy member is not confirmed, or stays silent although it lacks an
     /// acknowledged change. Or it still lacks one when the cluster has recovered.
-    Undelivered "watch" / "undelivered", Liveness, Api("3.10"),
+    Undelivered "watch" | "app" / "undelivered", Liveness, Api("3.10"),
         unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, WatcherLimit];
     => "A watcher never got an acknowledged change: {last} on {who}"
 

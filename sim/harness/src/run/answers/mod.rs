@@ -9,6 +9,7 @@ use detsim_record::{
     AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, TxnOpReply,
     TxnReply, words,
 };
+use detsim_spec::describe;
 use detsim_world::{Detail, RawResponse};
 
 use self::hints::hint;

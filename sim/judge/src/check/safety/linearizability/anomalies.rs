@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{History, KeyValue, Operation, Rule};
+use detsim_record::{History, KeyValue, Operation, Rule, Time};
 use detsim_spec::describe;
-use detsim_spec::outcomes::had_no_effect;
-use detsim_spec::requests::{Step, compared_version, taken};
+use detsim_spec::outcomes::{Completion, completion, had_no_effect};
+use detsim_spec::requests::{Step, compared_version, deletions, taken};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::writes::Writes;

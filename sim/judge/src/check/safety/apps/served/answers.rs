@@ -15,6 +15,8 @@ pub(super) fn learn<'a>(
     call: &'a Operation,
     reply: &'a Reply,
 ) -> Result<(), Wrong> {
+    // Only a proxy is known to have acknowledged what it has not written.
+    let rule = if changes.upstream.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
     for step in taken(&call.call, reply).steps {
         let written = match step {
             Step::Put { put, .. } => {
@@ -28,14 +30,14 @@ pub(super) fn learn<'a>(
         if let Some((key, change)) = written {
             changes
                 .learn(key, reply.header.revision, change)
-                .map_err(|it| (Rule::WriteNotKept, it))?;
+                .map_err(|text| (rule, text, reply.header.revision))?;
         }
         let (kvs, lacks_values) = step.kvs();
         for kv in kvs {
             let change = Change::Put((!lacks_values).then_some(&kv.value));
             changes
                 .learn(&kv.key, kv.mod_revision, change)
-                .map_err(|it| (Rule::WrongAnswer, it))?;
+                .map_err(|it| (Rule::WrongReply, it, kv.mod_revision))?;
         }
     }
     Ok(())
@@ -48,7 +50,7 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
     let has_written = taken.steps.iter().any(Step::is_change) || has_put(&call.call, reply);
     if has_written && revision <= floor {
         let text = format!("wrote revision {revision}, after revision {floor} was acknowledged");
-        return Err((Rule::WriteNotKept, text));
+        return Err((Rule::WrongRevision, text, floor));
     }
     // A cache may answer with an old header, as long as the keys have not changed since.
     let after = revision.max(floor);
@@ -60,7 +62,11 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
         && let Some(upstream) = &server.changes.upstream
         && upstream.holds(&txn.compare, view.before) == Some(!reply.succeeded)
     {
-        return Err((Rule::WrongAnswer, format!("took the wrong branch at revision {after}")));
+        return Err((
+            Rule::WrongReply,
+            format!("took the wrong branch at revision {after}"),
+            view.before,
+        ));
     }
     for step in taken.steps {
         if let Step::Range { range, reply, .. } = step {
@@ -71,8 +77,8 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
         step.kvs().0.iter().try_for_each(|kv| view.shows(&kv.key, kv.mod_revision))?;
         if let Step::Delete { delete, .. } = step {
             let mut keys = server.changes.within(Span::new(&delete.key, &delete.range_end));
-            let left = keys.try_for_each(|(key, _)| view.shows(key, 0));
-            left.map_err(|(_, text)| (Rule::WriteNotKept, text))?;
+            keys.try_for_each(|(key, _)| view.shows(key, 0))
+                .map_err(|(_, text, revision)| (Rule::LostWrite, text, revision))?;
         }
     }
     Ok(())
@@ -97,8 +103,9 @@ impl View<'_> {
         let span = Span::new(&range.key, &range.range_end);
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
             return Err((
-                Rule::WrongAnswer,
+                Rule::WrongReply,
                 format!("shows {:?}, which it did not ask for", kv.key),
+                0,
             ));
         }
         let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
@@ -116,7 +123,7 @@ impl View<'_> {
         let (Server { changes, deletable, .. }, after) = (self.server, self.after);
         if modified > after {
             let text = format!("shows {key:?} as of revision {modified} in the state of {after}");
-            return Err((Rule::WrongAnswer, text));
+            return Err((Rule::WrongReply, text, modified));
         }
         let Some(of_key) = changes.of_key(key) else { return Ok(()) };
         let Some((&last, change)) = of_key.range(..=self.before).next_back() else { return Ok(()) };
@@ -130,6 +137,6 @@ impl View<'_> {
             _ => return Ok(()),
         };
         let text = format!("shows {key:?} {shown}, though it was {change} at revision {last}");
-        Err((Rule::StaleAnswer, text))
+        Err((Rule::StaleRead, text, last))
     }
 }

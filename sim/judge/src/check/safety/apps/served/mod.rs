@@ -16,9 +16,8 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use detsim_record::{
-    Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown, words,
-};
+use detsim_record::{Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown};
+use detsim_spec::describe;
 use detsim_spec::requests::DeletableKeys;
 
 use self::changes::Changes;
@@ -28,8 +27,8 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::end_calls;
 use crate::check::support::real_time::HighestRevisions;
 
-/// A violated rule, and what is wrong with the call.
-type Wrong = (Rule, String);
+/// A violated rule, what is wrong with the call, and the revision of the change that it contradicts.
+type Wrong = (Rule, String, i64);
 
 /// What is known of one application that serves the API.
 struct Server<'a> {
@@ -86,15 +85,18 @@ pub(super) fn check(history: &History, timelines: &[Option<&Timeline>], report: 
             deletable: (!is_proxy && !is_unread).then(|| DeletableKeys::of(all)),
         };
         let (answers, events) = server.check(all, &calls, report);
-        let rules = [Rule::WriteNotKept, Rule::StaleAnswer, Rule::WrongAnswer];
+        let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
         report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
-        report.checked(&[Rule::WrongEvents], events, &format!("events of {name}, against {basis}"));
+        report.checked(
+            &[Rule::Reliable, Rule::WrongEvent],
+            events,
+            &format!("events of {name}, against {basis}"),
+        );
         report.not_checked(format!(
             "what {name} answered other than keys, values and revisions, such as leases and errors"
         ));
     }
-    report
-        .summarize(Rule::EventsWithheld, "watches on applications required to deliver every event");
+    report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
 }
 
 /// The newest of the run's clusters at a time, and when its data was next replaced.
@@ -150,7 +152,7 @@ impl<'a> Server<'a> {
             }
         }
         for (op, (at, wrong)) in found {
-            self.report(&all.operations[op.0 as usize], at, wrong, report);
+            self.report(&all.operations[op.0 as usize], calls, at, wrong, report);
         }
         (answered.len(), watches.iter().map(|it| it.events().count()).sum())
     }
@@ -163,12 +165,47 @@ impl<'a> Server<'a> {
         before.filter_map(|(all, call)| Some(all.before(call)?.0)).max().unwrap_or(0)
     }
 
-    fn report(&self, call: &Operation, at: Time, (rule, fact): Wrong, report: &mut Report) {
-        let caller = &self.history.apps[call.client.0 as usize];
-        let (from, to) = (self.history.app_name(caller), &self.history.members[call.member.0].0);
-        let request = words::call(&call.call);
-        let text = format!("the call of {from} to {to} ({}) {fact}", words::cut(&request, 70));
-        let hosts = std::iter::once(call.member).chain(caller.host).collect();
-        report.find(rule, Evidence::internal(hosts, at), text);
+    /// Reports a wrong answer to one of its `calls`, with the write that this contradicts.
+    fn report(
+        &self,
+        call: &Operation,
+        calls: &[&Operation],
+        at: Time,
+        wrong: Wrong,
+        report: &mut Report,
+    ) {
+        let (rule, fact, revision) = wrong;
+        let History { operations, members, .. } = self.history;
+        // In the record, these calls follow the cluster's operations.
+        let numbered = |own: &Operation| Operation {
+            id: OpId(own.id.0 + operations.len() as u32),
+            ..own.clone()
+        };
+        let is_cause = |write: &&Operation| {
+            write.call.is_mutation()
+                && write.invoked < at
+                && write.reply().is_some_and(|it| it.header.revision == revision)
+        };
+        let own = calls.iter().copied().filter(|it| it.id != call.id).find(is_cause).map(numbered);
+        let forwarded = || {
+            operations.iter().find(is_cause).filter(|_| self.changes.upstream.is_some()).cloned()
+        };
+        let cause = own.or_else(forwarded);
+        let mut starts = self.history.facts().processes.starts(call.member);
+        let has_forgotten = self.changes.upstream.is_none()
+            && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
+            && cause
+                .as_ref()
+                .is_some_and(|cause| starts.any(|it| (cause.completed..at).contains(&it)));
+        let call = numbered(call);
+        let caller = self.history.app_name(&self.history.apps[call.client.0 as usize]);
+        let text = format!(
+            "{} of {caller} to {} {fact}",
+            describe::operation(&call),
+            members[call.member.0].0
+        );
+        let cited = Vec::from_iter(cause.iter().chain([&call]));
+        let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
+        report.find(if has_forgotten { Rule::LostWrite } else { rule }, evidence, text);
     }
 }

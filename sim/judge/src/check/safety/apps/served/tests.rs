@@ -57,9 +57,9 @@ fn read(key: &str, pair: Option<(&str, i64)>, revision: i64) -> [String; 2] {
 fn a_read_shows_the_latest_acknowledged_change() {
     assert_eq!(read("k", Some(("3", 4)), 5), ["", ""]);
     assert_eq!(read("k", Some(("3", 4)), 4), ["", ""]);
-    assert_eq!(read("k", Some(("2", 3)), 3), ["stale-answer"; 2]);
-    assert_eq!(read("k", None, 5), ["stale-answer"; 2]);
-    assert_eq!(read("k", Some(("9", 4)), 5), ["wrong-answer"; 2]);
+    assert_eq!(read("k", Some(("2", 3)), 3), ["stale-read"; 2]);
+    assert_eq!(read("k", None, 5), ["stale-read"; 2]);
+    assert_eq!(read("k", Some(("9", 4)), 5), ["wrong-reply"; 2]);
 }
 
 #[test]
@@ -71,19 +71,19 @@ fn a_concurrent_or_serializable_read_may_be_older() {
         of_both(|it| _ = it.ok(50, 55, Call::Range(range.clone()), revision, found_one(old())))
     };
     assert_eq!(at(3), ["", ""]);
-    assert_eq!(at(4), ["stale-answer"; 2]);
+    assert_eq!(at(4), ["stale-read"; 2]);
 }
 
 #[test]
 fn only_a_proxy_must_agree_with_the_cluster() {
-    assert_eq!(read("other", None, 4), ["", "stale-answer"]);
-    assert_eq!(read("own", Some(("1", 5)), 5), ["", "wrong-answer"]);
-    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "4", 6)), ["", "write-not-kept"]);
+    assert_eq!(read("other", None, 4), ["", "stale-read"]);
+    assert_eq!(read("own", Some(("1", 5)), 5), ["", "wrong-reply"]);
+    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "4", 6)), ["", "lost-write"]);
 }
 
 #[test]
 fn a_write_needs_a_new_revision() {
-    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "3", 4)), ["write-not-kept"; 2]);
+    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "3", 4)), ["wrong-revision"; 2]);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn a_transaction_takes_the_right_branch() {
         })
     };
     assert_eq!(compared(4, true), ["", ""]);
-    assert_eq!(compared(3, true), ["stale-answer"; 2]);
-    assert_eq!(compared(4, false), ["", "wrong-answer"]);
+    assert_eq!(compared(3, true), ["stale-read"; 2]);
+    assert_eq!(compared(4, false), ["", "wrong-reply"]);
 }
 
 #[test]
@@ -147,8 +147,8 @@ fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
     };
     assert_eq!(watched(&[2, 3, 4], 60), ["", ""]);
     assert_eq!(watched(&[2, 3], 1), ["", ""]);
-    assert_eq!(watched(&[2, 3], 60), ["events-withheld"; 2]);
+    assert_eq!(watched(&[2, 3], 60), ["undelivered"; 2]);
     for wrong in [&[3, 4][..], &[2, 4], &[2, 4, 3], &[2, 3, 3, 4]] {
-        assert_eq!(watched(wrong, 1), ["wrong-events"; 2], "{wrong:?}");
+        assert_eq!(watched(wrong, 1), ["reliable"; 2], "{wrong:?}");
     }
 }

@@ -39,27 +39,30 @@ impl<'a> Received<'a> {
         self.events().try_for_each(|(at, Event { is_delete, kv, .. })| {
             let learned =
                 changes.learn(&kv.key, kv.mod_revision, Change::of(*is_delete, &kv.value));
-            learned.map_err(|text| (at, (Rule::WrongEvents, text)))
+            learned.map_err(|text| (at, (Rule::WrongEvent, text, kv.mod_revision)))
         })
     }
 
     pub fn check(&self, server: &Server<'_>, report: &mut Report) -> Result<(), (Time, Wrong)> {
         let mut owed = self.owed(&server.changes);
         for Watched { at, message, .. } in &self.messages {
-            let wrong = |text| Err((*at, (Rule::WrongEvents, text)));
+            let wrong = |text, revision| Err((*at, (Rule::Reliable, text, revision)));
             let missed = |owed: &BTreeSet<(i64, &Blob)>, up_to| match owed.first() {
                 Some((revision, key)) if *revision <= up_to => {
-                    wrong(format!("skips the change of {key:?} at revision {revision}"))
+                    wrong(format!("skips the change of {key:?} at revision {revision}"), *revision)
                 }
                 _ => Ok(()),
             };
             for Event { kv, .. } in &message.events {
                 missed(&owed, kv.mod_revision - 1)?;
                 if !owed.remove(&(kv.mod_revision, &kv.key)) {
-                    return wrong(format!(
-                        "delivers the change of {:?} at revision {} twice, or unasked",
-                        kv.key, kv.mod_revision
-                    ));
+                    return wrong(
+                        format!(
+                            "delivers the change of {:?} at revision {} twice, or unasked",
+                            kv.key, kv.mod_revision
+                        ),
+                        kv.mod_revision,
+                    );
                 }
             }
             // Such a notification may be meant for the older watches of the stream.
@@ -68,10 +71,10 @@ impl<'a> Received<'a> {
             }
         }
         let Some((until, due)) = self.due(server) else { return Ok(()) };
-        report.count(&[Rule::EventsWithheld], 1);
+        report.count(&[Rule::Undelivered], 1);
         owed.first().filter(|(revision, _)| *revision <= due).map_or(Ok(()), |(revision, key)| {
             let text = format!("never delivers the change of {key:?} at revision {revision}");
-            Err((until, (Rule::EventsWithheld, text)))
+            Err((until, (Rule::Undelivered, text, *revision)))
         })
     }
 

@@ -1,0 +1,45 @@
+//! The calls that applications have made to programs which serve etcd's API, such as proxies.
+//!
+//! The runner collects them apart, and the judge checks them apart, or a forwarded write would
+//! count twice. In a finished record they are ordinary operations, after those of the cluster.
+
+use super::{ClientId, History, Operation};
+use crate::OpId;
+
+impl History {
+    /// Moves the calls in `between_apps` to the end of the operations.
+    pub fn append_served(&mut self) {
+        let Some(served) = self.between_apps.take() else { return };
+        let first = self.next_op().0;
+        let first_caller = self.operations.iter().map(|it| it.client.0 + 1).max().unwrap_or(0);
+        self.first_caller = Some(ClientId(first_caller));
+        for call in served.operations {
+            let client = ClientId(first_caller + call.client.0);
+            self.operations.push(Operation { id: OpId(first + call.id.0), client, ..call });
+        }
+        for mut watched in served.watched {
+            watched.op.0 += first;
+            self.watched.push(watched);
+        }
+        self.watched.sort_by_key(|watched| watched.at);
+    }
+
+    /// The history as it was before [`History::append_served`]. `None` if that is the same.
+    pub fn with_served_apart(&self) -> Option<History> {
+        let first_caller = self.first_caller?;
+        let mut cluster = History { first_caller: None, ..self.clone() };
+        let first = self.operations.partition_point(|it| it.client < first_caller) as u32;
+        let mut served = History {
+            operations: cluster.operations.split_off(first as usize),
+            watched: cluster.watched.extract_if(.., |watched| watched.op.0 >= first).collect(),
+            ..History::default()
+        };
+        for call in &mut served.operations {
+            call.id.0 -= first;
+            call.client.0 -= first_caller.0;
+        }
+        served.watched.iter_mut().for_each(|watched| watched.op.0 -= first);
+        cluster.between_apps = Some(Box::new(served));
+        Some(cluster)
+    }
+}

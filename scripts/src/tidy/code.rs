@@ -137,7 +137,7 @@ const BANS: &[Ban] = &[
             // These write events.
             "/tests.rs",
             "sim/judge/src/check/tests/script.rs",
-            "sim/judge/src/invariance.rs",
+            "sim/detsim/src/invariance.rs",
             // These show each event with its own text.
             "reports/src/page/view.rs",
             "reports/src/story/bands.rs",

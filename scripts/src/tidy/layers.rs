@@ -52,7 +52,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "stats",
         ],
     ),
-    ("sim/judge/src/", &["check", "defects", "refusals", "verdict", "invariance"]),
+    ("sim/judge/src/", &["check", "defects", "refusals", "verdict"]),
     (
         "sim/harness/src/",
         &[

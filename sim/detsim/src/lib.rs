@@ -35,9 +35,10 @@ pub use detsim_client::{self as client, app, convert, requests};
 pub use detsim_harness::workload;
 pub use detsim_hosts::{self as hosts, backup, disk};
 pub use detsim_json::Json;
-pub use detsim_judge::{check, defects, invariance, judge};
+pub use detsim_judge::{check, defects, judge};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
+pub mod invariance;
 pub mod run;
 
 #[cfg(feature = "allocator")]

@@ -3,7 +3,6 @@
 
 pub mod check;
 pub mod defects;
-pub mod invariance;
 mod refusals;
 mod verdict;
 

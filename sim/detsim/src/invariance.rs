@@ -2,13 +2,12 @@
 //! must still fail after something unrelated is added to it.
 
 use detsim_json::Json;
+use detsim_judge::check::Checker;
+use detsim_judge::judge;
 use detsim_record::{
     Body, Call, ClientId, Effect, Ending, Fault, FaultEvent, FaultKind, Header, History,
     MemberIndex, NemesisEvent, Outcome, Policy, ProcessExit, Reply, RunRecord, Time,
 };
-
-use crate::check::Checker;
-use crate::verdict::judge;
 
 type Change = fn(&mut RunRecord);
 

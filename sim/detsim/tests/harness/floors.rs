@@ -14,7 +14,7 @@ use detsim_record::Verdict;
 const SEEDS: u64 = 150;
 
 /// Rules that must check something in 80 % of the seeds whose script has these words.
-const USUAL: [(&str, &str); 8] = [
+const USUAL: [(&str, &str); 7] = [
     ("recovery/not-serving", ""),
     ("recovery/unanswered", ""),
     ("recovery/no-leader", ""),

@@ -121,14 +121,14 @@ fn across_stores(
 ) -> Option<CheckReport> {
     let history = &*run.history;
     let internals = run.internals.as_deref();
-    let timelines = Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
+    let timelines = || Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
     let has_pages = || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
     // What a forced cluster's members say about their roles does not fit one log.
     let is_forced = stores[0].calls.internals.is_none();
     match checker {
-        Checker::Restores => Some(restores::check(history, internals, (stores, &timelines))),
+        Checker::Restores => Some(restores::check(history, internals, (stores, &timelines()))),
         Checker::App if !history.apps.is_empty() => {
-            Some(apps::check(history, internals, &timelines))
+            Some(apps::check(history, internals, &timelines()))
         }
         Checker::Monitoring if history.external.is_none() && has_pages() => {
             Some(monitoring::check(history, internals.filter(|_| !is_forced)))
@@ -191,10 +191,12 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// The order of all its effects, if a checker has needed it and there is one.
+    /// The order of all its effects, if that is known.
     fn complete_timeline(&self) -> Option<&Timeline> {
         let is_complete = self.store.effects().history.ended == self.store.calls.history.ended;
-        self.pass.get()?.timeline.as_ref().filter(|_| is_complete)
+        let is_known =
+            is_complete && self.store.unknown.is_none() && self.health.history.external.is_none();
+        is_known.then(|| self.pass().timeline.as_ref())?
     }
 
     /// The log, unless there is none or answers about keys contradict it.

@@ -5,17 +5,15 @@
 //! the number of revisions. None of these defects explains damage to a key last written earlier.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 
-use detsim_record::{
-    Blob, Call, Finding, History, Leadership, MemberIndex, Moment, Operation, Time,
-};
+use detsim_record::{Call, Finding, History, Leadership, MemberIndex, Operation, Time};
 use detsim_spec::model::{Refusal, Span};
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
-use detsim_spec::requests::{DeletableKeys, Step, deletions, is_whole, puts, ranges, taken};
+use detsim_spec::requests::{Step, deletions, puts, ranges, taken};
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
 use crate::check::support::real_time::HighestRevisions;
+use crate::check::support::writes::Writes;
 
 /// A linearizable request that was served from an older revision than one that preceded it.
 struct Regression {
@@ -34,8 +32,6 @@ struct Regression {
 pub(crate) struct Data {
     /// In the order of invocation.
     regressions: OnceCell<Vec<Regression>>,
-    /// The keys whose last value is certain: that value, and when it was acknowledged.
-    last_values: OnceCell<BTreeMap<Blob, (Blob, Time)>>,
     /// The findings about keys that remain if `keys_only` ranges need not have leases.
     pub(super) despite_leases: OnceCell<Vec<Finding>>,
     pub(super) leaderships: OnceCell<Vec<Leadership>>,
@@ -57,25 +53,6 @@ fn regressions(history: &History) -> Vec<Regression> {
         }
     }
     found
-}
-
-fn last_values(history: &History) -> BTreeMap<Blob, (Blob, Time)> {
-    let (mut values, mut written_until) = (BTreeMap::new(), BTreeMap::<&Blob, Moment>::new());
-    for operation in history.operations.iter().filter(|it| !had_no_effect(it)) {
-        let end = operation.reply().map_or(Moment::NEVER, |_| operation.completion());
-        for put in puts(&operation.call) {
-            let until = written_until.entry(&put.key).or_default();
-            let is_plain = matches!(operation.call, Call::Put(_)) && !put.ignore_value;
-            match is_plain && *until < operation.invocation() {
-                true => values.insert(put.key.clone(), (put.value.clone(), end.at)),
-                false => values.remove(&put.key),
-            };
-            *until = end.max(*until);
-        }
-    }
-    let deletable = DeletableKeys::of(history);
-    values.retain(|key, _| !deletable.holds(key));
-    values
 }
 
 /// The keys that a request may change.
@@ -109,25 +86,13 @@ impl<'a> Case<'a> {
         write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
     }
 
-    /// Whether the finding cites a read that lacks a key's last value, from before a time, though
-    /// none of the `writes` is about that key.
+    /// Whether the finding cites a read that lacks a put from before a time, though none of the
+    /// `writes` is about that key.
     fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
-        let spans: Vec<_> = writes.iter().flat_map(|it| written(&it.call)).collect();
-        let reads = self.cited().filter(|it| it.invoked >= before && it.call.is_linearizable());
-        let mut steps = reads.filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
-        steps.any(|step| {
-            let Step::Range { range, reply, .. } = step else { return false };
-            let Some(bounds) = Span::new(&range.key, &range.range_end).bounds() else {
-                return false;
-            };
-            let has = |key: &Blob, value: &Blob| {
-                reply.kvs.iter().any(|it| it.key == *key && (range.keys_only || it.value == *value))
-            };
-            let known = self.data.last_values.get_or_init(|| last_values(&self.run.history));
-            let known = known.range::<Blob, _>(bounds);
-            let mut owed = known.filter(|(key, _)| !spans.iter().any(|span| span.holds(key)));
-            is_whole(range, reply)
-                && owed.any(|(key, (value, at))| *at < before && !has(key, value))
+        let all = Writes::of(&self.run.history, |_| true);
+        self.cited().flat_map(|read| all.missed_by(read)).any(|(missed, put)| {
+            let mut spans = writes.iter().flat_map(|it| written(&it.call));
+            missed.completed < before && put.lease == 0 && !spans.any(|span| span.holds(&put.key))
         })
     }
 

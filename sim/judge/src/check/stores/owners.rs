@@ -84,10 +84,7 @@ impl<'a> Owners<'a> {
 
 /// The cluster id in the reply's header.
 pub(super) fn identity(operation: &Operation) -> Option<u64> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) if reply.header.cluster_id != 0 => Some(reply.header.cluster_id),
-        _ => None,
-    }
+    Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
 
 /// The groups of hosts that nothing connects with the first member, or with each other: neither a

@@ -1,6 +1,6 @@
 //! When clients were told of which revisions.
 
-use detsim_record::{History, Operation, Outcome, Time};
+use detsim_record::{History, Operation, Time};
 
 /// The newest revision that any operation had reported, by time.
 pub(in crate::check) struct Acknowledged(Vec<(Time, i64)>);
@@ -8,10 +8,8 @@ pub(in crate::check) struct Acknowledged(Vec<(Time, i64)>);
 impl Acknowledged {
     /// Collects the revisions of all replies.
     pub fn of(history: &History) -> Acknowledged {
-        let revision = |operation: &Operation| match &operation.outcome {
-            Some(Outcome::Ok(reply)) => Some((operation.completed, reply.header.revision)),
-            _ => None,
-        };
+        let revision =
+            |operation: &Operation| Some((operation.completed, operation.reply()?.header.revision));
         let mut reported: Vec<(Time, i64)> =
             history.operations.iter().filter_map(revision).collect();
         reported.sort_unstable();

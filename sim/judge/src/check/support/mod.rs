@@ -2,7 +2,6 @@
 //! comparing and describing replies. Nothing here is a checker.
 
 pub(super) mod acknowledged;
-pub(super) mod ascending;
 pub(super) mod attribution;
 pub(crate) mod concurrency;
 pub(super) mod floors;
@@ -11,4 +10,15 @@ pub(super) mod probes;
 pub(super) mod progress;
 pub(crate) mod real_time;
 pub(crate) mod replay;
-pub(super) mod writes;
+pub(crate) mod writes;
+
+use std::borrow::Cow;
+
+/// The IDs of a list in ascending order. Each client lists all leases, so this must be cheap.
+pub(in crate::check) fn sorted(ids: &[i64]) -> Cow<'_, [i64]> {
+    let mut ids = Cow::Borrowed(ids);
+    if !ids.is_sorted() {
+        ids.to_mut().sort_unstable();
+    }
+    ids
+}

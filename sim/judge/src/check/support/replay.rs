@@ -12,7 +12,7 @@
 //! the leader retries. The replay does the same, and `replicas` checks that this race was possible.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Time,
@@ -21,14 +21,12 @@ use detsim_spec::model::{Access, Answer, Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
 use detsim_spec::requests::takes_space;
 
-use super::ascending::Ascending;
-
 /// Replays a log, using the revision that members reported after each entry.
 pub(in crate::check) struct Replay<'a> {
     history: &'a History,
     internals: &'a Internals,
     /// By cluster and index; computed on first use.
-    revisions: OnceCell<Ascending<i64>>,
+    revisions: OnceCell<BTreeMap<(u64, u64), i64>>,
     /// The active alarms.
     pub alarms: Vec<AlarmEntry>,
     /// Users and roles, without those of an imported snapshot.
@@ -129,7 +127,7 @@ impl<'a> Replay<'a> {
 
     fn recorded_revision(&self, entry: &Committed) -> Option<i64> {
         let revisions = self.revisions.get_or_init(|| revisions(self.internals));
-        revisions.get(entry.cluster, entry.index).copied()
+        revisions.get(&(entry.cluster, entry.index)).copied()
     }
 }
 
@@ -140,12 +138,8 @@ pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bo
 }
 
 /// The revision after each entry, as reported by the first member to apply it.
-fn revisions(internals: &Internals) -> Ascending<i64> {
-    let mut revisions = Ascending::default();
-    for applied in &internals.applied {
-        revisions.first(applied.cluster, applied.index, applied.revision);
-    }
-    revisions
+fn revisions(internals: &Internals) -> BTreeMap<(u64, u64), i64> {
+    internals.applied.iter().rev().map(|it| ((it.cluster, it.index), it.revision)).collect()
 }
 
 /// The compactions that may have happened: from when on, and at which revision. Only the log shows

@@ -9,10 +9,10 @@ use detsim_spec::outcomes::had_no_effect;
 use detsim_spec::requests::{Step, deletions, is_whole, puts, taken};
 
 /// A put, in the request that has it in one of its branches.
-pub(in crate::check) type Write<'a> = (&'a Operation, &'a Put);
+pub(crate) type Write<'a> = (&'a Operation, &'a Put);
 
 /// The puts and deletions of a history, in the order of their invocations.
-pub(in crate::check) struct Writes<'a> {
+pub(crate) struct Writes<'a> {
     puts: BTreeMap<&'a Blob, Vec<Write<'a>>>,
     deletions: Vec<(&'a Operation, Span<'a>)>,
 }

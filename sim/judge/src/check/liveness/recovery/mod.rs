@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Awaited, CheckReport, Exemption, History, Internals, MemberIndex, QuietPeriod, RaftRole,
-    RaftState, Rule, StatusSample, Time, Wait,
+    RaftState, Rule, Time, Wait,
 };
 use detsim_spec::deadlines::TERMS_MAX;
 use detsim_spec::describe;
@@ -65,10 +65,7 @@ pub(in crate::check) fn check(
         match internals {
             Some(internals) => {
                 recovery.leadership(&internals.raft, &mut report);
-                match internals.is_inferred {
-                    true => recovery.reported_lag(&internals.statuses, &mut report),
-                    false => recovery.lag(internals, &mut report),
-                }
+                recovery.lag(internals, &mut report);
             }
             None => report.not_checked(
                 "recovery: leaders and applied indices, because this world records no internal \
@@ -109,10 +106,11 @@ impl Recovery<'_> {
         let Some(internals) = internals else { return };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.leadership(&internals.raft, report);
-        let applied_by = |member: MemberIndex, at: Time| {
-            let applied = internals.applied.iter().rfind(|it| it.member == member && it.at <= at);
-            let told = || internals.statuses.iter().rfind(|it| it.member == member && it.at <= at);
-            applied.map(|it| it.index).or_else(|| Some(told()?.applied))
+        let applied_by = |member, at| {
+            applied(internals, member)
+                .take_while(|(since, _)| *since <= at)
+                .last()
+                .map(|(_, index)| index)
         };
         let survivors = || self.period.survivors.iter().copied();
         let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
@@ -183,66 +181,57 @@ impl Recovery<'_> {
         }
     }
 
-    /// Every survivor has applied all entries committed at least one recovery bound before the end.
+    /// Every survivor has applied what another had applied one recovery bound earlier. A real
+    /// server tells its index only while it writes, so one that lags must have said so since then.
     fn lag(&self, internals: &Internals, report: &mut Report) {
-        let until = self.period.until;
-        let before = until.before(self.within());
-        let committed = internals.committed.iter().filter(|entry| entry.at <= before);
-        let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
-        let mut logged = internals.committed.iter().filter(|entry| self.has_happened(entry.at));
-        if logged.any(|entry| entry.cluster != last.cluster) {
-            report.not_checked("recovery: applied indices, because there are two clusters");
-            return;
+        let QuietPeriod { until, survivors, .. } = self.period;
+        let last_by =
+            |member, at| applied(internals, member).take_while(|(since, _)| *since <= at).last();
+        let clusters =
+            internals.raft.iter().filter(|it| self.has_happened(it.at)).map(|state| state.cluster);
+        if BTreeSet::from_iter(clusters).len() > 1 {
+            return report.not_checked("recovery: applied indices, because there are two clusters");
         }
-        for &member in &self.period.survivors {
-            let applied = internals.applied.iter().filter(|applied| applied.member == member);
-            let applied = applied.filter(|applied| self.has_happened(applied.at));
-            let reached = applied.map(|applied| applied.index).max().unwrap_or(0);
-            if reached < last.index {
-                self.lags(member, reached, (last.index, last.at), report);
-            }
-        }
-        report.count(&[Rule::Lagging], self.period.survivors.len());
-    }
-
-    /// Like `lag`, by the survivors' answers to Status. Those come only while a member writes, so
-    /// one that lags must have said so after the entry was due.
-    fn reported_lag(&self, statuses: &[StatusSample], report: &mut Report) {
-        let bound = self.within();
-        let statuses = &statuses[..statuses.partition_point(|it| self.has_happened(it.at))];
-        for &member in &self.period.survivors {
-            let own = statuses.iter().rfind(|it| it.member == member);
-            let ahead = |own: &StatusSample| {
-                let mut all = statuses.iter().filter(|it| self.is_survivor(it.member));
-                all.find(|it| it.cluster == own.cluster && it.applied > own.applied)
-            };
-            match own.map(|own| (own, ahead(own))) {
-                Some((own, Some(ahead))) if own.at >= self.due.max(ahead.at.after(bound)) => {
-                    self.lags(member, own.applied, (ahead.applied, ahead.at), report);
-                }
-                Some((_, ahead))
-                    if ahead.is_none_or(|it| it.at.after(bound) > self.period.until) => {}
-                _ => {
-                    report.not_checked(format!(
-                        "recovery: the applied index of {}, because the member has not reported it \
-                         recently",
-                        describe::member(self.history, member)
-                    ));
-                    continue;
-                }
+        let furthest = |at: Time| {
+            survivors
+                .iter()
+                .filter_map(|it| last_by(*it, at.before(self.within())))
+                .map(|(_, index)| index)
+                .max()
+        };
+        for &member in survivors {
+            let name = describe::member(self.history, member);
+            let (told, reached) = last_by(member, *until).unwrap_or_default();
+            let due = furthest(*until).unwrap_or(0);
+            if reached < due
+                && internals.is_inferred
+                && (told < self.due || furthest(told) <= Some(reached))
+            {
+                report.not_checked(format!("recovery: the applied index of {name}, because the member has not reported it recently"));
+                continue;
             }
             report.count(&[Rule::Lagging], 1);
+            if reached < due {
+                let text = format!(
+                    "{name} has applied up to index {reached}; index {due} was committed more than {} ms \
+                     before the end of the fault-free period",
+                    self.within().as_millis()
+                );
+                report.find(Rule::Lagging, Evidence::internal(vec![member], *until), text);
+            }
         }
     }
+}
 
-    fn lags(&self, member: MemberIndex, reached: u64, (index, at): (u64, Time), to: &mut Report) {
-        let until = self.period.until;
-        let text = format!(
-            "{} has applied up to index {reached}; index {index} was committed {} ms before the \
-             end of the fault-free period",
-            describe::member(self.history, member),
-            until.since(at).as_millis()
-        );
-        to.find(Rule::Lagging, Evidence::internal(vec![member], until), text);
-    }
+/// When a member was seen to have applied which index, in order.
+fn applied(internals: &Internals, member: MemberIndex) -> impl Iterator<Item = (Time, u64)> {
+    let exact =
+        internals.applied.iter().filter(move |it| it.member == member).map(|it| (it.at, it.index));
+    exact.chain(
+        internals
+            .statuses
+            .iter()
+            .filter(move |it| it.member == member)
+            .map(|it| (it.at, it.applied)),
+    )
 }

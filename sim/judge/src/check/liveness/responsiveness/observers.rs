@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply, Rule,
+    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Rule,
 };
 use detsim_spec::describe;
 
@@ -21,12 +21,8 @@ fn position(observation: &Observation) -> Position {
 }
 
 fn observed(operation: &Operation) -> Option<(&Operation, &Blob, &[Observation])> {
-    match &operation.outcome {
-        Some(Outcome::Ok(Reply { body: Body::Observed(all), .. })) => {
-            Some((operation, requested(operation)?.name(), all))
-        }
-        _ => None,
-    }
+    let Body::Observed(all) = &operation.reply()?.body else { return None };
+    Some((operation, requested(operation)?.name(), all))
 }
 
 /// Checks all observers that were told anything.

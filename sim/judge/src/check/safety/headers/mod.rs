@@ -69,10 +69,7 @@ fn status_codes(history: &History, report: &mut Report) {
 }
 
 fn answered(operation: &Operation) -> Option<Answered<'_>> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) if reply.header.cluster_id != 0 => Some((operation, reply.header)),
-        _ => None,
-    }
+    Some((operation, operation.reply()?.header)).filter(|(_, header)| header.cluster_id != 0)
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.

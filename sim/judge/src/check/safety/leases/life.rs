@@ -106,13 +106,8 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
 }
 
 fn acknowledged(operation: &Operation) -> Option<(i64, i64)> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) => match reply.body {
-            Body::LeaseGrant { id, ttl_s } => Some((id, ttl_s)),
-            _ => None,
-        },
-        _ => None,
-    }
+    let Body::LeaseGrant { id, ttl_s } = operation.reply()?.body else { return None };
+    Some((id, ttl_s))
 }
 
 /// The evidence about one lease id.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use detsim_record::{Body, History, Operation};
 
 use super::life::{End, Life};
-use crate::check::support::ascending::sorted;
+use crate::check::support::sorted;
 
 /// Adds to each lease the first list that shows its end.
 pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Command, Exemption, History, Internals, Leadership, OpId, Operation, Outcome, Time,
+    Call, Command, Exemption, History, Internals, Leadership, OpId, Operation, Time,
 };
 
 use crate::check::health::Health;
@@ -34,10 +34,7 @@ pub(super) struct Terms {
 
 /// The term in the reply's header; 0 if there is no reply.
 fn term(operation: &Operation) -> u64 {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) => reply.header.raft_term,
-        _ => 0,
-    }
+    operation.reply().map_or(0, |reply| reply.header.raft_term)
 }
 
 /// See `Terms::restarts`.

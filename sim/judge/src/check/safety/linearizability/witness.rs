@@ -92,13 +92,6 @@ struct Placed {
     returned: Moment,
 }
 
-/// An operation to place in a gap: a read, or a request refused without an entry.
-#[derive(Clone, Copy)]
-struct UnloggedOp<'a> {
-    operation: &'a Operation,
-    claim: Completion<'a>,
-}
-
 struct Pass<'a> {
     history: &'a History,
     entries: &'a [Committed],
@@ -110,11 +103,11 @@ struct Pass<'a> {
     /// The latest invocation time among the operations of applied entries.
     earliest: Moment,
     /// Reads, by the revision that they claim, the next one last.
-    reads: Vec<UnloggedOp<'a>>,
+    reads: Vec<&'a Operation>,
     /// Refused requests by invocation, the next one last.
-    refused: Vec<UnloggedOp<'a>>,
+    refused: Vec<&'a Operation>,
     /// Operations ready to place, by invocation, each with its mismatch in the last gap tried.
-    open: Vec<(UnloggedOp<'a>, Option<Disagreement>)>,
+    open: Vec<(&'a Operation, Option<Disagreement>)>,
     /// All unlogged operations by return; those before `next_return` are settled.
     by_return: Vec<&'a Operation>,
     next_return: usize,
@@ -122,16 +115,6 @@ struct Pass<'a> {
     order: Vec<Placed>,
     /// The entry of each operation, if any.
     entry_of: Vec<Option<usize>>,
-}
-
-impl UnloggedOp<'_> {
-    /// The reply's revision; 0 for a refusal.
-    fn revision(&self) -> i64 {
-        match self.claim {
-            Completion::Answered(reply) => reply.header.revision,
-            _ => 0,
-        }
-    }
 }
 
 impl<'a> Pass<'a> {
@@ -214,14 +197,13 @@ impl<'a> Pass<'a> {
             }
             let is_read = operation.call.is_linearizable_read();
             match completion(operation) {
-                Completion::Answered(reply) if is_read => {
-                    self.reads.push(UnloggedOp { operation, claim: Completion::Answered(reply) });
+                Completion::Answered(_) if is_read => {
+                    self.reads.push(operation);
                     self.by_return.push(operation);
                 }
                 Completion::Refused(refusal) if is_read || operation.call.is_mutation() => {
                     if !refusal.is_static() {
-                        self.refused
-                            .push(UnloggedOp { operation, claim: Completion::Refused(refusal) });
+                        self.refused.push(operation);
                         self.by_return.push(operation);
                     } else if !self.timeline.model.refusals(&operation.call).contains(&refusal) {
                         self.give_up(operation, needless(operation));
@@ -230,9 +212,7 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
-        let by = |unlogged: &UnloggedOp<'_>| {
-            Reverse((unlogged.revision(), unlogged.operation.invocation()))
-        };
+        let by = |unlogged: &&Operation| Reverse((revision_of(unlogged), unlogged.invocation()));
         self.reads.sort_by_key(by);
         self.refused.sort_by_key(by);
         self.by_return.sort_by_cached_key(|operation| operation.completion());
@@ -323,31 +303,28 @@ impl<'a> Pass<'a> {
         let revision = self.timeline.model.revision();
         let latest = self.latest[gap];
         let before = self.open.len();
-        while let Some(unlogged) = self.reads.pop_if(|unlogged| unlogged.revision() <= revision) {
+        while let Some(unlogged) = self.reads.pop_if(|unlogged| revision_of(unlogged) <= revision) {
             self.open.push((unlogged, None));
         }
-        while let Some(unlogged) =
-            self.refused.pop_if(|unlogged| unlogged.operation.invocation() <= latest)
-        {
+        while let Some(unlogged) = self.refused.pop_if(|unlogged| unlogged.invocation() <= latest) {
             self.open.push((unlogged, None));
         }
         if self.open.len() > before {
-            self.open.sort_by_key(|(unlogged, _)| unlogged.operation.invocation());
+            self.open.sort_by_key(|(unlogged, _)| unlogged.invocation());
         }
-        for (unlogged, mut mismatch) in std::mem::take(&mut self.open) {
-            let operation = unlogged.operation;
+        for (operation, mut mismatch) in std::mem::take(&mut self.open) {
             if operation.invocation() <= latest.min(self.first_return()) {
-                mismatch = self.mismatch(unlogged);
+                mismatch = self.mismatch(operation);
                 if mismatch.is_none() {
                     self.place_in_gap(operation, gap);
                     continue;
                 }
             }
-            match unlogged.claim {
+            match completion(operation) {
                 Completion::Refused(_) if operation.completion() < self.earliest => {
                     self.give_up(operation, needless(operation));
                 }
-                _ => self.open.push((unlogged, mismatch)),
+                _ => self.open.push((operation, mismatch)),
             }
         }
     }
@@ -370,33 +347,33 @@ impl<'a> Pass<'a> {
     }
 
     /// Why the present state does not fit the outcome, if it does not.
-    fn mismatch(&self, unlogged: UnloggedOp<'_>) -> Option<Disagreement> {
+    fn mismatch(&self, unlogged: &Operation) -> Option<Disagreement> {
         let model = &self.timeline.model;
-        let call = &unlogged.operation.call;
+        let call = &unlogged.call;
         let result = match model.refusals(call).first() {
             Some(refusal) => Err(*refusal),
-            None if call.is_mutation() => return Some(needless(unlogged.operation)),
+            None if call.is_mutation() => return Some(needless(unlogged)),
             None => Ok(model.read_at(call, model.revision())),
         };
-        model.disagreement(call, &result, unlogged.claim)
+        model.disagreement(call, &result, completion(unlogged))
     }
 
     /// The entry at `position` has advanced the revision. Unplaced reads of the old revision go
     /// into its last gap if their content is right, so that `real_time` reports them.
     fn close_revision(&mut self, position: usize) {
         for (unlogged, mismatch) in std::mem::take(&mut self.open) {
-            let Completion::Answered(reply) = unlogged.claim else {
+            let Completion::Answered(reply) = completion(unlogged) else {
                 self.open.push((unlogged, mismatch));
                 continue;
             };
-            let call = &unlogged.operation.call;
+            let call = &unlogged.call;
             let mismatch = mismatch.or_else(|| {
                 let expected = self.timeline.model.read_at(call, reply.header.revision);
                 expected.disagreement(call, reply)
             });
             match mismatch {
-                None => self.place_in_gap(unlogged.operation, position),
-                Some(mismatch) => self.give_up(unlogged.operation, mismatch),
+                None => self.place_in_gap(unlogged, position),
+                Some(mismatch) => self.give_up(unlogged, mismatch),
             }
         }
     }
@@ -416,7 +393,7 @@ impl<'a> Pass<'a> {
                 break;
             }
             for (unlogged, mismatch) in wrong {
-                self.give_up(unlogged.operation, mismatch.expect("it was chosen for that"));
+                self.give_up(unlogged, mismatch.expect("it was chosen for that"));
             }
             self.settle(self.entries.len());
         }
@@ -425,16 +402,16 @@ impl<'a> Pass<'a> {
                 rule: Rule::RealTimeOrder,
                 text: "it must follow another operation that could not be linearized".to_owned(),
             };
-            self.give_up(unlogged.operation, found);
+            self.give_up(unlogged, found);
         }
         let newest = self.timeline.model.revision();
         for unlogged in std::mem::take(&mut self.reads) {
             let text = format!(
                 "{} was answered at revision {}, but the log reaches only {newest}",
-                describe::operation(unlogged.operation),
-                unlogged.revision()
+                describe::operation(unlogged),
+                revision_of(unlogged)
             );
-            self.violate(Rule::WrongRevision, &[unlogged.operation], text);
+            self.violate(Rule::WrongRevision, &[unlogged], text);
         }
     }
 
@@ -494,6 +471,11 @@ impl<'a> Pass<'a> {
         };
         self.violate(rule, &[late, early], text);
     }
+}
+
+/// The revision in the reply to an operation; 0 for a refusal.
+fn revision_of(operation: &Operation) -> i64 {
+    operation.reply().map_or(0, |reply| reply.header.revision)
 }
 
 /// What is wrong with a refusal that no state explains.

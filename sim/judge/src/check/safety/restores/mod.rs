@@ -14,18 +14,17 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Body, Call, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Outcome,
-    Reply, Restored, Rule, ServerProcess, Time,
+    Restored, Rule, ServerProcess, Time,
 };
+use detsim_spec::deadlines::TIMER_DELAY;
+use detsim_spec::describe;
+use detsim_spec::model::{Change, Model};
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::{Owners, Store, origin};
-use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas::hashed_at;
-use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::describe;
-use detsim_spec::model::{Change, Model};
 
 /// Checks snapshots, and what clients carry from one cluster to the next.
 pub(in crate::check) fn check(
@@ -49,7 +48,7 @@ pub(in crate::check) fn check(
     }
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
-        held(history, restored.saved, from, stores, &mut report);
+        held(history, restored.saved, from, (stores, timelines), &mut report);
         if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
             content(history, restored, timeline, &mut report);
         }
@@ -66,13 +65,8 @@ pub(in crate::check) fn check(
 
 /// The revision and the index that a snapshot claims.
 fn saved(operation: &Operation) -> Option<(i64, u64)> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) => match reply.body {
-            Body::Snapshot { revision, index, .. } => Some((revision, index)),
-            _ => None,
-        },
-        _ => None,
-    }
+    let Body::Snapshot { revision, index, .. } = operation.reply()?.body else { return None };
+    Some((revision, index))
 }
 
 /// A snapshot includes every revision that its member returned before the snapshot was requested.
@@ -201,10 +195,7 @@ fn content(history: &History, restored: &Restored, source: &Timeline, report: &m
 }
 
 fn reported_revision(operation: &Operation) -> Option<i64> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) if reply.header.revision > 0 => Some(reply.header.revision),
-        _ => None,
-    }
+    Some(operation.reply()?.header.revision).filter(|revision| *revision > 0)
 }
 
 /// A snapshot's revision is the model's at the index that it claims.
@@ -212,43 +203,29 @@ fn held(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
-    stores: &[Store<'_>],
+    (stores, timelines): (&[Store<'_>], &[Option<&Timeline>]),
     report: &mut Report,
 ) {
     let save = &history.operations[op.0 as usize];
-    let Some((revision, _)) = saved(save) else { return };
-    let no_log = "no raft log was recorded to compare them with";
-    let known = from.ok_or(no_log).and_then(|(parent, index)| {
-        let source = stores.get(parent).filter(|store| store.unknown.is_none()).ok_or(no_log)?;
-        let log = source.source_log(op)?;
-        let entries = log.committed.get(..(source.shift + index) as usize).ok_or(no_log)?;
-        Ok((&*source.effects().history, log, entries))
-    });
-    let (whole, log, entries) = match known {
-        Ok(known) => known,
-        Err(why) => {
-            let save = describe::operation(save);
-            return report.not_checked(format!("the raft index of {save}: {why}"));
-        }
+    let Some(((source, index), (revision, _))) = from.zip(saved(save)) else { return };
+    let log = timelines[source].filter(|_| stores[source].source_log(op).is_ok());
+    let entries =
+        log.and_then(|timeline| timeline.effects.get(..(stores[source].shift + index) as usize));
+    let what = describe::operation(save);
+    let Some(logged) = entries.and_then(<[_]>::last) else {
+        return report
+            .not_checked(format!("the raft index of {what}: the log of its cluster is not known"));
     };
-    let mut replay = Replay::new(whole, log);
-    let mut model = Model::of(whole);
-    for entry in entries {
-        let _ = replay.apply(&mut model, entry);
-    }
     report.checked(
         &[Rule::WrongSnapshot],
         1,
         "restored snapshots checked against the model at their index",
     );
-    if model.revision() != revision {
+    if logged.revision != revision {
         let text = format!(
-            "the snapshot from {} is at raft index {} and has revision {revision}; the log up to \
-             that index implies \
-             revision {}",
-            describe::operation(save),
-            entries.len(),
-            model.revision()
+            "the snapshot from {what} is at raft index {index} and has revision {revision}; the log \
+             up to that index implies revision {}",
+            logged.revision
         );
         report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
     }
@@ -256,35 +233,26 @@ fn held(
 
 /// No member that was left out of a restore answers as one of the cluster that was restored.
 fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
-    for (at, restored) in history.restored.iter().enumerate() {
-        let Some(begun) = restored.entered.iter().map(|(_, when)| *when).min() else { continue };
-        let answered = history.operations.iter().filter_map(|operation| {
-            let Some(Outcome::Ok(reply)) = &operation.outcome else { return None };
-            let is_reported = reply.header.cluster_id != 0 && operation.invoked > begun;
-            is_reported
-                .then(|| (operation, owners.member(operation.member, operation.invoked), reply))
-        });
-        let answered: Vec<_> = answered.collect();
-        let new = answered.iter().find(|(_, generation, _)| *generation == at + 1);
-        let Some((by, _, reply)) = new else { continue };
-        let cluster = reply.header.cluster_id;
-        let is_old = |operation: &&(&Operation, usize, &Reply)| {
-            operation.1 <= at && operation.2.header.cluster_id == cluster
-        };
-        if let Some((old, ..)) = answered.iter().find(is_old) {
+    let cluster =
+        |operation: &Operation| operation.reply().map_or(0, |reply| reply.header.cluster_id);
+    let store = |operation: &Operation| owners.member(operation.member, operation.invoked);
+    for (number, restored) in (1..).zip(&history.restored) {
+        let begun = restored.entered.iter().map(|(_, when)| *when).min().unwrap_or(Time::NEVER);
+        let mut answered =
+            history.operations.iter().filter(|it| cluster(it) != 0 && begun < it.invoked);
+        let Some(new) = answered.clone().find(|it| store(it) == number) else { continue };
+        let what = "restored clusters checked against members that were not restored";
+        report.checked(&[Rule::SharedCluster], 1, what);
+        if let Some(old) = answered.find(|it| store(it) < number && cluster(it) == cluster(new)) {
             let text = format!(
-                "{} was not restored and {} was, and both answer as members of cluster \
-                 {cluster:x}, so they accept each other as peers",
+                "{} was not restored and {} was, and both answer as members of cluster {:x}, so they \
+                 accept each other as peers",
                 describe::member(history, old.member),
-                describe::member(history, by.member)
+                describe::member(history, new.member),
+                cluster(new)
             );
-            report.find(Rule::SharedCluster, Evidence::of(&[by, old]), text);
+            report.find(Rule::SharedCluster, Evidence::of(&[new, old]), text);
         }
-        report.checked(
-            &[Rule::SharedCluster],
-            1,
-            "restored clusters checked against members that were not restored",
-        );
     }
 }
 

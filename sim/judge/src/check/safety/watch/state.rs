@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Event, History, KeyValue, Operation, Outcome, Rule, Time, UNRECORDED, Watch,
-    WatchMessage, Watched,
+    Blob, Event, History, KeyValue, Operation, Rule, Time, UNRECORDED, Watch, WatchMessage,
+    Watched, words,
 };
 use detsim_spec::answers::{has_gaps, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::errors::is_auth_error;
 use detsim_spec::model::{Change, Span};
 
-use super::words::{describe_change, describe_event, show};
+use super::words::{describe_change, describe_event};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::attribution::uses_authentication;
@@ -178,7 +178,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 return;
             }
             (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
-                let text = format!("after its cancellation it received {}", show(message));
+                let text =
+                    format!("after its cancellation it received \"{}\"", words::message(message));
                 self.violate(Rule::AfterCancel, watched.at, &text);
                 return;
             }
@@ -207,7 +208,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             self.violate(
                 Rule::CancelReason,
                 watched.at,
-                &format!("it received {}, {what}", show(message)),
+                &format!("it received {}, {what}", words::message(message)),
             );
         }
     }
@@ -244,14 +245,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     /// The newest revision that the member had returned when the watch was invoked.
     fn known_before(&self) -> i64 {
-        let reported = self.history.operations.iter().filter_map(|it| match &it.outcome {
-            Some(Outcome::Ok(reply)) => {
-                let is_before = it.completed <= self.operation.invoked;
-                (is_before && it.member == self.operation.member).then_some(reply.header.revision)
-            }
-            _ => None,
-        });
-        reported.max().unwrap_or(0)
+        let own = self.history.operations.iter().filter(|it| it.member == self.operation.member);
+        let earlier =
+            own.filter(|it| it.completed <= self.operation.invoked).filter_map(Operation::reply);
+        earlier.map(|reply| reply.header.revision).max().unwrap_or(0)
     }
 
     /// Checks that a header's revision exists, covers its events, and decreases only in a batch.
@@ -259,14 +256,16 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let message = &watched.message;
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
-                let text = format!("its compaction response is malformed: {}", show(message));
+                let text =
+                    format!("its compaction response is malformed: {}", words::message(message));
                 self.violate(Rule::CancelReason, watched.at, &text);
             }
             return;
         }
         let newest_event = message.events.iter().map(|event| event.kv.mod_revision).max();
         if newest_event.is_some_and(|newest| newest > message.revision) {
-            let text = format!("a header's revision is below an event's: {}", show(message));
+            let text =
+                format!("a header's revision is below an event's: {}", words::message(message));
             self.violate(Rule::WatchHeader, watched.at, &text);
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
@@ -573,7 +572,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
             reason => is_auth_error(reason) && uses_authentication(self.history),
         };
         if !fits {
-            let text = format!("it was cancelled without a valid reason: {}", show(message));
+            let text =
+                format!("it was cancelled without a valid reason: {}", words::message(message));
             self.violate(Rule::CancelReason, watched.at, &text);
         }
     }

@@ -11,11 +11,11 @@ use detsim_record::{
 };
 
 use crate::check::report::{Evidence, Report};
-use crate::check::support::ascending::sorted;
 use crate::check::support::concurrency::oldest;
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
+use crate::check::support::sorted;
 use detsim_spec::describe;
 use detsim_spec::errors::{CORRUPT, bare};
 use detsim_spec::model::{Model, Refusal};

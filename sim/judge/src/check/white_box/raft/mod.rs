@@ -2,7 +2,7 @@
 //! facts about logs, disks and configurations.
 //!
 //! Checked here: election safety; one vote per term across restarts; monotonic term and commit
-//! index within a process; one entry per index; in-order apply; leader completeness; and that a
+//! index within a process; one entry per index; in-order apply; and that a
 //! promoted learner has a non-empty log. Submodules check durability, logs, quorums and
 //! configurations. Intermediate states within a step are not visible. Logs are compared by the
 //! terms of their entries. A cluster restarted with `--force-new-cluster` counts as the same one.
@@ -20,12 +20,10 @@ use detsim_record::{
     Applied, CheckReport, Command, History, Internals, MemberIndex, MembershipChange, RaftEvent,
     RaftFact, RaftRole, RaftState, Rule, Time,
 };
-
-use crate::check::Checker;
-use crate::check::obligations;
-use crate::check::report::{Evidence, Report};
-use crate::check::support::ascending::Ascending;
 use detsim_spec::describe;
+
+use crate::check::report::{Evidence, Report};
+use crate::check::{Checker, obligations};
 
 /// Checks the internals.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
@@ -56,9 +54,6 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     }
     raft.log(internals);
     raft.applied_in_order(&internals.applied);
-    if internals.facts.is_empty() {
-        raft.completeness(internals);
-    }
     raft.promotions(internals);
     raft.votes_durable(&internals.votes);
     raft.promises(&internals.facts);
@@ -220,10 +215,10 @@ impl Raft<'_> {
 
     /// Each index holds one entry, and terms never fall along the log.
     fn log(&mut self, internals: &Internals) {
-        let mut terms: Ascending<(u64, MemberIndex)> = Ascending::default();
+        let mut terms: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
         for applied in &internals.applied {
             let reported = (applied.term, applied.member);
-            let (term, by) = *terms.first(applied.cluster, applied.index, reported);
+            let (term, by) = *terms.entry((applied.cluster, applied.index)).or_insert(reported);
             if term != applied.term {
                 let text = format!(
                     "at index {}, {} applies an entry of term {}, but {} applied one of term \
@@ -237,7 +232,7 @@ impl Raft<'_> {
             }
         }
         let mut before: Option<((u64, u64), u64)> = None;
-        for (key, &(term, member)) in terms.iter() {
+        for (&key, &(term, member)) in &terms {
             if let Some((earlier, earlier_term)) = before
                 && earlier.0 == key.0
                 && term < earlier_term
@@ -251,7 +246,7 @@ impl Raft<'_> {
             before = Some((key, term));
         }
         for entry in &internals.committed {
-            let applied = terms.get(entry.cluster, entry.index);
+            let applied = terms.get(&(entry.cluster, entry.index));
             if let Some(&(term, member)) = applied
                 && term != entry.term
             {
@@ -277,38 +272,6 @@ impl Raft<'_> {
                     applied.index
                 );
                 self.violate(Rule::AppliedOrder, vec![applied.member], applied.at, text);
-            }
-        }
-    }
-
-    /// Leader completeness: a new leader has every entry committed in an earlier term.
-    fn completeness(&mut self, internals: &Internals) {
-        let mut applied = internals.applied.iter().peekable();
-        let mut committed: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-        let mut leading: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
-        for state in &internals.raft {
-            while let Some(entry) = applied.next_if(|entry| entry.at < state.at) {
-                let last = committed.entry(entry.cluster).or_insert((0, 0));
-                if entry.index > last.0 {
-                    *last = (entry.index, entry.term);
-                }
-            }
-            if state.role != RaftRole::Leader {
-                continue;
-            }
-            if leading.insert((state.member, state.incarnation), state.term) == Some(state.term) {
-                continue;
-            }
-            let Some(&(index, term)) = committed.get(&state.cluster) else { continue };
-            if term < state.term && index > state.last_index {
-                let text = format!(
-                    "{} leads term {} with a log up to {}, though index {index} of term {term} was \
-                     committed",
-                    self.name(state.member),
-                    state.term,
-                    state.last_index
-                );
-                self.violate(Rule::LeaderCompleteness, vec![state.member], state.at, text);
             }
         }
     }

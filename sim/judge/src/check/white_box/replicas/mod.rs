@@ -18,17 +18,15 @@ use detsim_record::{
     Applied, Body, Call, CheckReport, Committed, History, Internals, MemberIndex, OpId, Outcome,
     Rule, Sample, Time,
 };
+use detsim_spec::describe;
+use detsim_spec::model::Model;
+use differences::Difference;
 
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report, Violation};
-use crate::check::support::ascending::Ascending;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
-use detsim_spec::describe;
-use detsim_spec::model::Model;
-
-use differences::Difference;
 
 /// Compares members with each other.
 pub(in crate::check) fn check(
@@ -136,7 +134,7 @@ fn digests(
     health: &Health<'_>,
     report: &mut Report,
 ) -> bool {
-    let mut first: Ascending<&Applied> = Ascending::default();
+    let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
     let mut diverged: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
     let (mut rotten, mut compared) = (false, 0);
     for applied in &internals.applied {
@@ -146,7 +144,7 @@ fn digests(
             continue;
         }
         compared += 1;
-        let known = *first.first(applied.cluster, applied.index, applied);
+        let known = *first.entry((applied.cluster, applied.index)).or_insert(applied);
         let same = (known.term, known.revision, known.digest)
             == (applied.term, applied.revision, applied.digest);
         if same || diverged.contains_key(&(applied.member, applied.incarnation)) {

@@ -334,11 +334,6 @@ impl Bounds {
         self.written_bytes >= self.settings.quota_bytes
     }
 
-    /// Whether the run has lasted for as long as a token does.
-    pub fn may_have_expired_tokens(&self, at: Time) -> bool {
-        at.since(Time::ZERO).as_secs() >= self.settings.auth_token_ttl_s
-    }
-
     /// Whether the encoded request may be larger than `--max-request-bytes`.
     pub fn may_be_too_large(&self, call: &Call) -> bool {
         let parts = payloads(call);

@@ -18,6 +18,14 @@ const SEEDS: [u64; 3] = [1, 2, 3];
 const TOO_LONG: Duration = Duration::from_millis(3_400);
 const INSTANT: Duration = Duration::from_millis(1);
 
+/// A scenario cannot cause these in the loop world. The judge's own tests have histories for them.
+const OF_REAL_SERVERS: [Exemption; 4] = [
+    Exemption::BusyHarness,
+    Exemption::OvertakenProposal,
+    Exemption::WatcherLimit,
+    Exemption::CompactedObserver,
+];
+
 pub fn simulate(text: &str, seed: u64) -> RunRecord {
     let script = parse("test", text, VOCABULARY).unwrap_or_else(|errors| panic!("{}", errors[0]));
     run(&Setup { scenario: "test", script: &script, seed }, &mut loop_world(&script, seed))
@@ -59,7 +67,8 @@ fn examine(exemption: Exemption, seed: u64) -> Result<(), String> {
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_exemption_is_needed_and_a_defect_just_outside_it_is_found() {
     let mut wrong = Vec::new();
-    for (exemption, seed) in Exemption::ALL.iter().flat_map(|it| SEEDS.map(|seed| (*it, seed))) {
+    let simulated = Exemption::ALL.iter().filter(|exemption| !OF_REAL_SERVERS.contains(exemption));
+    for (exemption, seed) in simulated.flat_map(|it| SEEDS.map(|seed| (*it, seed))) {
         let result = examine(exemption, seed);
         wrong.extend(result.err().map(|what| format!("{}, seed {seed}: {what}", exemption.name())));
     }
@@ -123,7 +132,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             record.history.healed = Some(last_event);
             record.history.survivors = MemberIndex::below(2).collect();
         }
-        Exemption::Overload => {
+        Exemption::Overload | Exemption::SlowHardware | Exemption::StreamLimit => {
             fail(record, 0, record.history.ended.before(TOO_LONG), Duration::from_secs(1))
         }
         // The renewal comes when the cluster has long been quiet.

@@ -86,10 +86,6 @@ impl Kv {
 }
 
 impl Workload for Kv {
-    fn endpoint(&self) -> Option<MemberIndex> {
-        self.via
-    }
-
     fn slots(&self) -> usize {
         self.clients
     }

@@ -115,10 +115,6 @@ pub trait Workload {
     /// How many slots it has.
     fn slots(&self) -> usize;
 
-    /// The only member that it calls, unless it may call any.
-    fn endpoint(&self) -> Option<MemberIndex> {
-        None
-    }
     /// Its requests per second, before and after a ramp, if it can be an open loop: `woken` sends
     /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free
     /// slot whenever a request is due.

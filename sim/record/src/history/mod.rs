@@ -370,7 +370,7 @@ pub struct History {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forced_commit: Option<(Time, u64)>,
     /// The members of the `cluster` statement, which its clients have as their endpoints. `None` if
-    /// a client has all members as endpoints, as most workloads do.
+    /// they have all members as endpoints, as with `option all-endpoints`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoints: Option<Vec<MemberIndex>>,
     /// The cluster's configuration.

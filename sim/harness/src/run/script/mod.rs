@@ -92,7 +92,9 @@ impl Interpreter {
                     members.truncate(*runner.streams.stream("size").pick(&std::mem::take(sizes)));
                 }
                 self.create_cluster(runner, members, flags)?;
-                runner.history.endpoints = Some(runner.history.members.indices().collect());
+                if !runner.options.has_all_endpoints() {
+                    runner.history.endpoints = Some(runner.history.members.indices().collect());
+                }
             }
             Statement::Member { name, flags } => {
                 *flags = runner.draw_flags(flags, &[Target::Name(name.clone())]);

@@ -213,9 +213,6 @@ impl Traffic {
             load.begins = if load.is_paced { load.begins } else { Some(now) };
             (load.ends, load.is_paced) = (None, true);
         }
-        if workload.endpoint().is_none() {
-            context.history.endpoints = None;
-        }
         let kind = name.to_owned();
         self.workloads.push(Active { kind, is_answered: false, workload, slots, open_loop });
         self.is_settling = false;

@@ -8,6 +8,8 @@ pub(super) mod exits;
 pub(super) mod recovery;
 pub(super) mod responsiveness;
 mod space;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,0 +1,80 @@
+//! The excuses that only real servers and real time need. Each must be counted, be necessary, and
+//! end at its bound. `scenarios/exemptions` does the same for the others.
+
+use detsim_record::{
+    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, MemberIndex, Outcome, Watch,
+    WatchMessage,
+};
+use detsim_spec::errors::{STREAM_ENDED, TIMED_OUT};
+
+use super::responsiveness::tests::led;
+use crate::check::tests::script::{Script, get, put, us};
+use crate::check::{self, Checker, Selection};
+
+/// A second, in the microseconds of a script.
+const S: u64 = 1_000_000;
+
+/// `happens` adds the cause at a time that is `inside` the excuse's bound, or `outside` it.
+fn check(exemption: Exemption, inside: u64, outside: u64, happens: impl Fn(&mut Script, u64)) {
+    let judge = |at, withheld| {
+        let mut script = led();
+        happens(&mut script, at);
+        let checkers = [Checker::Recovery, Checker::Responsiveness, Checker::Watch];
+        check::all(
+            &script.history,
+            Some(&script.internals),
+            &Selection::of(&checkers).without(withheld),
+        )
+    };
+    let passes = |reports: &[CheckReport]| reports.iter().all(|report| report.findings.is_empty());
+    let excused = judge(inside, Vec::new());
+    assert!(passes(&excused), "{excused:?}");
+    assert!(
+        excused.iter().flat_map(|report| &report.waived).any(|it| it.exemption == exemption.name())
+    );
+    assert!(!passes(&judge(inside, vec![exemption])), "it is not needed");
+    assert!(!passes(&judge(outside, Vec::new())), "it goes beyond its bound");
+}
+
+#[test]
+fn a_busy_harness_excuses_the_timeouts_that_it_overlaps() {
+    check(Exemption::BusyHarness, 31 * S, 33 * S, |script, at| {
+        let read = script.invoke(30 * S, get("a"));
+        script.fail(read, 32 * S, TIMED_OUT);
+        script.history.harness_busy.push((us(at), us(at + 1)));
+    });
+}
+
+#[test]
+fn a_snapshot_excuses_a_proposal_that_it_overtakes_within_a_round() {
+    check(Exemption::OvertakenProposal, 31 * S, 36 * S, |script, at| {
+        let write = script.invoke(30 * S, put("a", "1"));
+        script.end(write, 37 * S, Outcome::Unknown("etcdserver: request timed out".to_owned()));
+        script.internals.installs.push((MemberIndex(0), us(at)));
+    });
+}
+
+#[test]
+fn two_batches_of_watchers_may_wait_for_twice_fourteen_rounds() {
+    check(Exemption::WatcherLimit, 32 * S + S / 2, 33 * S, |script, at| {
+        script.history.settings.watchers_per_sync = 1;
+        for _ in 0..2 {
+            let watch = script.invoke(30 * S, Call::Watch(Watch::default()));
+            script.watched(
+                watch,
+                at,
+                WatchMessage { created: true, revision: 1, ..WatchMessage::default() },
+            );
+        }
+    });
+}
+
+#[test]
+fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
+    check(Exemption::CompactedObserver, 31 * S, 33 * S, |script, at| {
+        let observe = ConcurrencyCall::Observe { name: Blob::default() };
+        let observer = script.invoke(30 * S, Call::Concurrency(Box::new(observe)));
+        script.ok(at, at + 1, Call::Compact { revision: 6, physical: false }, 6, Body::Compact);
+        script.fail(observer, 32 * S, STREAM_ENDED);
+    });
+}

@@ -2,56 +2,74 @@
 //! many of the illegal histories fail.
 
 mod falsify;
+mod forms;
 mod legal;
 mod score;
 
+use detsim::run::{Registry, judge};
 use detsim_campaign::Context;
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::worlds::Choice;
-use detsim_record::{Body, RunRecord};
+use detsim_record::{AuthCall, Body, Call, ConcurrencyCall, RunRecord};
+use serde_json::{Value, from_value};
 
 use self::score::Score;
 
-/// Scenarios for the replies and the calm times that few generated ones have.
-const SCENARIOS: [&str; 1] = ["operations/every-answer"];
+/// A scenario for the replies and the calm times that few generated ones have.
+const EVERY_ANSWER: &str = "operations/every-answer";
 
-/// The kinds of replies, as the type's own deserializer lists them.
-fn kinds_of_replies() -> Vec<String> {
-    let error = serde_json::from_str::<Body>("\"?\"").unwrap_err().to_string();
+/// The variants of an enum that detsim's own clients use, as the type's deserializer lists them.
+fn variants<T: std::fmt::Debug>(read: fn(Value) -> serde_json::Result<T>) -> Vec<String> {
+    let error = read(Value::from("?")).unwrap_err().to_string();
     let names = error.split('`').skip(3).step_by(2);
-    names.filter(|it| *it != "Foreign").map(str::to_owned).collect()
+    names.filter(|name| *name != "Foreign").map(str::to_owned).collect()
 }
 
-fn measure(context: &Context, seeds: u64) {
-    let choice = Choice::new(context).unwrap();
-    let swarm = choice.swarm().unwrap();
-    let generated = (1..=seeds)
-        .map(|seed| (Loaded::generated(swarm.draw(seed).script, context.registry), seed));
-    let fixed = SCENARIOS.map(|name| (Library::embedded(context.registry).one(name).unwrap(), 1));
-    let mut runs: Vec<RunRecord> =
-        generated.chain(fixed).map(|(it, seed)| run_in(&choice, &it, seed)).collect();
-    // Each lie costs a whole judgement, so the short records get most of them.
-    runs.sort_by_key(|it| it.history.operations.len() + it.history.watched.len());
-    let mut score = Score::default();
-    for run in runs.iter().filter(|it| it.expected.is_empty()) {
-        assert!(run.verdict.is_green(), "seed {} fails without any lie: {}", run.seed, run.reason);
-        score.add(run, |it| detsim::run::judge(&context.registry, it).verdict);
-    }
+/// Runs a scenario. A lie proves nothing in a run that fails anyway, so such a run fails the job.
+fn green_run(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
+    let run = judge(&scenario.registry, run_in(choice, scenario, seed));
+    let RunRecord { scenario, verdict, reason, findings, .. } = &run;
+    assert!(verdict.is_green(), "{scenario} with seed {seed} is {verdict:?}: {reason}{findings:?}");
+    run
+}
+
+/// Prints a score, and requires that few lies survive, each for a known reason.
+fn publish(score: &Score, of_what: &str) {
     for (kind, (caught, all)) in &score.kinds {
-        println!("{caught:>5} of {all:>4}  {kind}");
+        println!("{caught:>5} of {all:>5}  {kind}");
     }
     for (reason, count) in &score.legal {
         println!("legal, {count} times: {reason}");
     }
     for survivor in &score.survivors {
-        println!(
-            "survives: {survivor}: {}",
-            legal::survival(survivor).unwrap_or("NO KNOWN REASON")
-        );
+        let reason = legal::survival(survivor).unwrap_or("NO KNOWN REASON");
+        println!("survives: {survivor}: {reason}");
     }
     let (caught, all) = score.total();
-    println!("{caught} of {all} illegal histories fail in the {} world", choice.kind().name);
+    println!("{caught} of {all} illegal histories fail in {of_what}");
+    for (kind, (caught, all)) in &score.kinds {
+        assert!(caught * 10 >= all * 9, "{kind}: {caught} of {all}");
+    }
+    assert!(caught * 100 >= all * 98);
+    assert!(score.survivors.iter().all(|survivor| legal::survival(survivor).is_some()));
+}
+
+/// Falsifies a sample of the answers in the first seeds of a sweep.
+fn measure_sweep(context: &Context, seeds: u64) {
+    let choice = Choice::new(context).unwrap();
+    let swarm = choice.swarm().unwrap();
+    let generated = (1..=seeds)
+        .map(|seed| (Loaded::generated(swarm.draw(seed).script, context.registry), seed));
+    let fixed = (Library::embedded(context.registry).one(EVERY_ANSWER).unwrap(), 1);
+    let scenarios = generated.chain([fixed]);
+    let mut runs =
+        Vec::from_iter(scenarios.map(|(scenario, seed)| green_run(&choice, &scenario, seed)));
+    // Each lie costs a whole judgement, so the short records get most of them.
+    runs.sort_by_key(|run| run.history.operations.len() + run.history.watched.len());
+    let mut score = Score::default();
+    runs.iter().for_each(|run| score.add_sample(run, &context.registry));
+    publish(&score, &format!("a sweep of the {} world", choice.kind().name));
     let others = [
         "WatchEvents",
         "WatchCanceled",
@@ -61,25 +79,57 @@ fn measure(context: &Context, seeds: u64) {
         "cancellation",
         "omission",
     ];
-    for kind in kinds_of_replies().iter().map(String::as_str).chain(others) {
+    for kind in variants::<Body>(from_value).iter().map(String::as_str).chain(others) {
         assert!(score.kinds.contains_key(kind), "no run has a {kind} to falsify");
     }
-    for (kind, (caught, all)) in &score.kinds {
-        assert!(caught * 10 >= all * 9, "{kind}: {caught} of {all}");
-    }
-    assert!(caught * 100 >= all * 98);
-    assert!(score.survivors.iter().all(|it| legal::survival(it).is_some()));
+}
+
+/// Falsifies the answer to every form of request.
+fn measure_forms(context: Context) {
+    let registry = Registry::BUILT_IN.with_workload(forms::FORMS, forms::build).unwrap();
+    let choice = Choice::new(&Context { registry, ..context }).unwrap();
+    let texts = forms::scenarios().into_iter().enumerate();
+    let parts = texts.map(|(at, text)| Loaded::read(&format!("forms-{at}"), &text, registry));
+    let scenarios = parts.chain([Library::embedded(registry).one(EVERY_ANSWER)]);
+    let runs = Vec::from_iter(scenarios.map(|scenario| green_run(&choice, &scenario.unwrap(), 1)));
+    let mut score = Score::default();
+    runs.iter().for_each(|run| score.add_all(run, &registry));
+    publish(&score, &format!("every form of request, in the {} world", choice.kind().name));
+    let kinds = [
+        variants::<Call>(from_value),
+        variants::<AuthCall>(from_value),
+        variants::<ConcurrencyCall>(from_value),
+    ];
+    let mut missing = kinds.concat();
+    missing.retain(|kind| !score.requests.contains(kind));
+    assert_eq!(missing, ["Auth", "Concurrency"], "only their variants are counted");
+}
+
+fn etcd() -> Context {
+    let server = vec![format!("etcd={}", scripts::peers::of_release("etcd", "3.7").display())];
+    Context { server, ..Context::default() }
 }
 
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
 fn lies_of_detcd_are_caught() {
-    measure(&Context::default(), 60);
+    measure_sweep(&Context::default(), 60);
 }
 
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
 fn lies_of_etcd_are_caught() {
-    let server = vec![format!("etcd={}", scripts::peers::of_release("etcd", "3.7").display())];
-    measure(&Context { server, ..Context::default() }, 30);
+    measure_sweep(&etcd(), 30);
+}
+
+#[test]
+#[ignore = "a measurement: .ci/full lies"]
+fn lies_of_detcd_about_every_form_of_request_are_caught() {
+    measure_forms(Context::default());
+}
+
+#[test]
+#[ignore = "a measurement: .ci/full lies"]
+fn lies_of_etcd_about_every_form_of_request_are_caught() {
+    measure_forms(etcd());
 }

@@ -1,8 +1,9 @@
 //! Tells lies to the judge, and counts those that it catches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{RunRecord, Verdict};
+use detsim::run::{Registry, judge};
+use detsim_record::{Call, RunRecord, Verdict};
 
 use super::falsify::{self, Lie, variant};
 use super::legal;
@@ -22,33 +23,63 @@ pub struct Score {
     pub survivors: Vec<String>,
     /// The lies that are not told, because a correct etcd may answer so, by reason.
     pub legal: BTreeMap<&'static str, usize>,
+    /// The kinds of requests whose answers were falsified.
+    pub requests: BTreeSet<String>,
 }
 
 impl Score {
-    /// Falsifies answers of a green run, one at a time.
-    pub fn add(&mut self, run: &RunRecord, judge: impl Fn(RunRecord) -> Verdict) {
+    /// Falsifies some answers of a green run, one at a time.
+    pub fn add_sample(&mut self, run: &RunRecord, registry: &Registry) {
         let name = format!("{} with seed {}", run.scenario, run.seed);
         for lie in sample(run) {
             let told = self.told.entry((lie.kind.clone(), lie.what.clone())).or_default();
             if told.len() == REPEATS || told.contains(&name) {
                 continue;
             }
-            if let Some(reason) = legal::reason(&run.history, &lie) {
-                *self.legal.entry(reason).or_default() += 1;
-                continue;
+            if legal::reason(&run.history, &lie).is_none() {
+                told.push(name.clone());
             }
-            told.push(name.clone());
-            let mut falsified = run.clone();
-            if lie.tell(&mut falsified.history).is_none() {
-                continue;
+            self.tell(&lie, run, registry, &name);
+        }
+    }
+
+    /// Falsifies every answer of a green run in every way, once for each distinct request.
+    pub fn add_all(&mut self, run: &RunRecord, registry: &Registry) {
+        let history = &run.history;
+        let of_operations =
+            history.operations.iter().flat_map(|answered| falsify::of_operation(history, answered));
+        let of_messages =
+            (0..history.watched.len()).flat_map(|at| falsify::of_message(history, at));
+        for lie in of_operations.chain(of_messages) {
+            let request = format!("{:?}", history.operations[lie.op.0 as usize].call);
+            let told = self.told.entry((lie.kind.clone(), lie.what.clone())).or_default();
+            if !told.contains(&request) {
+                told.push(request.clone());
+                self.tell(&lie, run, registry, &format!("{}, {request}", run.scenario));
             }
-            let is_caught = judge(falsified) > Verdict::Undecided;
-            let (caught, all) = self.kinds.entry(lie.kind.clone()).or_default();
-            (*caught, *all) = (*caught + usize::from(is_caught), *all + 1);
-            if !is_caught {
-                self.survivors
-                    .push(format!("{} {}: op {} of {name}", lie.kind, lie.what, lie.op.0));
-            }
+        }
+    }
+
+    fn tell(&mut self, lie: &Lie, run: &RunRecord, registry: &Registry, place: &str) {
+        if let Some(reason) = legal::reason(&run.history, lie) {
+            *self.legal.entry(reason).or_default() += 1;
+            return;
+        }
+        let mut falsified = run.clone();
+        if lie.tell(&mut falsified.history).is_none() {
+            return;
+        }
+        self.requests.insert(match &run.history.operations[lie.op.0 as usize].call {
+            Call::Auth(call) => variant(call),
+            Call::Concurrency(call) => variant(call),
+            call => variant(call),
+        });
+        let is_caught = judge(registry, falsified).verdict > Verdict::Undecided;
+        let (caught, all) = self.kinds.entry(lie.kind.clone()).or_default();
+        *caught += usize::from(is_caught);
+        *all += 1;
+        if !is_caught {
+            self.survivors.push(format!("{} {}: op {} of {place}", lie.kind, lie.what, lie.op.0));
         }
     }
 

@@ -55,7 +55,7 @@ pub(in crate::check) fn check(
     let internals = internals.ok_or("this world records no internal state".to_owned());
     let logged = internals.and_then(|internals| witness::verify(history, internals));
     let without_log = logged.as_ref().err().cloned();
-    let mut violations = regressions::find(history);
+    let mut violations = regressions::find(history, None);
     let timeline = match logged {
         Ok(logged) => {
             let what = match logged.violations.len() + violations.len() {
@@ -69,6 +69,10 @@ pub(in crate::check) fn check(
         }
         Err(_) => by_search(history, steps, &mut violations, &mut report),
     };
+    // The local answers of an external cluster may count the writes of its other clients.
+    if violations.is_empty() && history.external.is_none() {
+        violations = regressions::find(history, timeline.as_ref());
+    }
     if timeline.is_none() || !violations.is_empty() {
         anomalies::name(history, violations).into_iter().for_each(|found| report.violation(found));
     }

@@ -4,16 +4,20 @@
 
 use detsim_record::{History, Operation, Reply, Rule, words};
 
+use super::Timeline;
 use super::items::met;
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::real_time::HighestRevisions;
 use detsim_spec::describe;
 
-/// One violation for each such operation.
-pub(super) fn find(history: &History) -> Vec<Violation> {
+/// One violation for each such operation. A local answer counts as an earlier operation only if
+/// `timeline` allows its revision, because otherwise that answer is the wrong one.
+pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violation> {
     let answered = history.operations.iter().filter_map(|it| Some((it, it.reply()?)));
-    // The local answers of an external cluster may count the writes of its other clients.
-    let shown = answered.clone().filter(|(it, _)| history.external.is_none() || is_ordered(it));
+    let shown = answered.clone().filter(|(earlier, reply)| {
+        let since = timeline.and_then(|timeline| timeline.earliest_time(reply.header.revision));
+        is_ordered(earlier) || since.is_some_and(|since| since <= earlier.completed)
+    });
     let highest =
         HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)).collect());
     let violation = |(later, reply): (&Operation, &Reply)| {

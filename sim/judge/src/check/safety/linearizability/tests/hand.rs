@@ -3,7 +3,7 @@
 use detsim_record::{Blob, Body, Call, Command, OpId, Range, Txn, TxnOp};
 
 use super::*;
-use crate::check::tests::script::{Script, get, kv, put};
+use crate::check::tests::script::{Script, found_one, get, kv, put};
 
 /// Rules found by search, then by witness if a log was written.
 fn rules(script: &Script) -> (Vec<String>, Vec<String>) {
@@ -76,7 +76,10 @@ fn an_acknowledged_write_that_is_not_in_the_log_is_lost() {
     script.log(15, first);
     assert_eq!(rules(&script), (vec![], rule("lost-write")));
     script.get(50, 60, "a", Some(kv("a", "1", 2, 2, 1)), 2);
-    assert_eq!(rules(&script), (rule("stale-read"), rule("lost-write")));
+    assert_eq!(
+        rules(&script),
+        (rule("stale-read"), [rule("stale-read"), rule("lost-write")].concat())
+    );
 }
 
 #[test]
@@ -87,7 +90,7 @@ fn every_operation_behind_an_acknowledged_revision_is_reported_and_no_put_as_a_s
     script.get(50, 60, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     script.get(70, 80, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     script.put(90, 100, "b", "1", 3);
-    assert_eq!(rules(&script).0, ["stale-read", "stale-read", "lost-write"]);
+    assert_eq!(rules(&script).0, ["stale-read", "stale-read", "wrong-revision"]);
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn a_failed_write_must_not_take_effect() {
     script.log(15, write);
     let (searched, witnessed) = rules(&script);
     assert_eq!(searched.len(), 1);
-    assert_eq!(witnessed, rule("failed-write-applied"));
+    assert_eq!(witnessed, ["failed-write-applied", "aborted-read"]);
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn a_logged_write_without_an_operation_is_reported() {
     script.get(10, 20, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     let (searched, witnessed) = rules(&script);
     assert_eq!(searched.len(), 1);
-    assert_eq!(witnessed, rule("unowed-write"));
+    assert_eq!(witnessed, ["unowed-write", "unwritten-value"]);
 }
 
 #[test]
@@ -241,4 +244,16 @@ fn an_anomaly_is_found_although_the_search_gives_up() {
     script.get(30, 40, "a", Some(kv("a", "never", 2, 2, 1)), 2);
     let report = check(&script.history, None, 0).report;
     assert!(report.undecided && report.findings[0].rule == "unwritten-value", "{report:?}");
+}
+
+#[test]
+fn a_read_must_see_what_a_serializable_read_has_shown() {
+    let mut script = Script::new();
+    let write = script.invoke(10, put("a", "1"));
+    script.unknown(write, 20);
+    script.log(15, write);
+    let local = Range { key: Blob::text("a"), serializable: true, ..Range::default() };
+    script.ok(30, 40, Call::Range(local), 2, found_one(Some(kv("a", "1", 2, 2, 1))));
+    script.get(50, 60, "a", None, 1);
+    assert_eq!(rules(&script).1, rule("stale-read"));
 }

@@ -12,7 +12,8 @@ use detsim_record::{
     Call, ConcurrencyCall, Exemption, History, Operation, QuietPeriod, Rule, Waiver,
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
-use detsim_spec::errors::{Meaning, STREAM_ENDED, TIMED_OUT, error_of, is_unserved, meaning};
+use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
+use detsim_spec::outcomes::TIMED_OUT;
 use detsim_spec::outcomes::{NO_SPACE, is_timeout};
 use detsim_spec::watches::stream_of;
 
@@ -108,12 +109,12 @@ fn dead_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.dead_stream(unmet.operation)
 }
 
-/// No client has reached the process yet. Clients wait before they dial again, and its flags may
-/// keep them out.
+/// A request failed before any client had reached the process. Clients wait before they dial again,
+/// and its flags may keep them out.
 fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
-    let process =
-        health.history.process_of(operation).filter(|_| has_error(unmet, Meaning::Connection))?;
+    let has_failed = unmet.allowed.is_none() && has_error(unmet, Meaning::Connection);
+    let process = health.history.process_of(operation).filter(|_| has_failed)?;
     let mut answered = health
         .history
         .operations

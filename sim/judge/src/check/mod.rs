@@ -260,7 +260,14 @@ impl<'a> Subject<'a> {
         let floors = || self.floors.get_or_init(|| Floors::of(calls));
         match checker {
             Checker::Linearizability => self.pass().report.clone(),
-            Checker::Log => log::check(self.progress(), self.pass().without_log.as_deref()),
+            Checker::Log => {
+                let report = log::check(self.progress(), self.pass().without_log.as_deref());
+                // The pass compares the answers about keys with the log, so they belong here too.
+                match self.selection.holds(Checker::Linearizability) {
+                    true => report,
+                    false => merge(report, self.pass().report.clone()),
+                }
+            }
             Checker::Watch => watch::check(history, internals, timeline(), health),
             Checker::Reads => reads::check(history, timeline(), floors()),
             Checker::Leases => leases::check(history, self.progress(), health),

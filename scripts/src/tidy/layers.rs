@@ -122,8 +122,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["console", "output", "args", "help", "hosted", "overwriting", "renamed", "commands"],
     ),
     ("sim/search/src/", &["swarm", "shrink", "certainty"]),
-    // The library only re-exports the other crates.
-    ("sim/detsim/src/", &[]),
+    ("sim/detsim/src/", &["run", "invariance"]),
     (
         "sim/worlds/sandbox/src/",
         &[

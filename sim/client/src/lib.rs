@@ -440,7 +440,7 @@ impl Clients {
             (Awaited::Timeout(header, all), _) if !all.is_empty() => {
                 Outcome::Ok(Reply { header: *header, body: Body::Observed(all.clone()) })
             }
-            (_, None) => pending.unanswered(errors::TIMED_OUT),
+            (_, None) => pending.unanswered(detsim_spec::outcomes::TIMED_OUT),
             (_, Some(_)) => pending.unanswered(errors::UNCONNECTED),
         };
         self.cancel(sockets, op);

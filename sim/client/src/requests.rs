@@ -20,7 +20,7 @@ use crate::convert::{self, Shape};
 pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 
 /// Client errors that mean no response arrived.
-const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, errors::TIMED_OUT];
+const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, detsim_spec::outcomes::TIMED_OUT];
 
 /// The protobuf definitions of etcd's API.
 pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {

@@ -6,27 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
-use crate::{History, Internals, current_name, former_names};
-
-/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
-/// report, which has its name, and says there what it has checked.
-pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
-
-/// How bad a finding is; decides the exit code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// A safety property was violated.
-    Safety,
-    /// The cluster did not recover though it could have.
-    Liveness,
-    /// A member crashed unexpectedly.
-    Crash,
-    /// An expectation of the scenario was not met: either the scenario or a member is wrong.
-    Unmet,
-    /// The harness is wrong, or a run was not deterministic.
-    Harness,
-}
+use crate::{Severity, current_name, former_names};
 
 /// What a checker found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -10,17 +10,14 @@ use std::fmt::Debug;
 use std::slice::Iter;
 
 use detsim_record::{
-    Body, Call, KeyValue, Range, RangeReply, Reply, Rule, SortTarget, Txn, TxnOp, TxnOpReply,
-    TxnReply, UNRECORDED,
+    Body, CREATED_EARLIER, Call, KeyValue, Range, RangeReply, Reply, Rule, SortTarget, Txn, TxnOp,
+    TxnOpReply, TxnReply, UNRECORDED,
 };
 
 use crate::describe;
 use crate::model::{Answer, Model, Refusal, by_target, shown};
 use crate::outcomes::Completion;
 use crate::requests::{branch, has_changes};
-
-/// The create revision of a put of which it is known only that its key existed before.
-pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// How an outcome differs from those that are allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,9 @@
 //! Short, human-readable descriptions of operations and replies, for findings.
 
 use detsim_record::{
-    Blob, Command, History, KeyValue, MemberIndex, Operation, PerMember, UNRECORDED, words,
+    Blob, CREATED_EARLIER, Command, History, KeyValue, MemberIndex, Operation, PerMember,
+    UNRECORDED, words,
 };
-
-use crate::answers::CREATED_EARLIER;
 
 /// A member's name in the scenario.
 pub fn member(history: &History, member: MemberIndex) -> String {

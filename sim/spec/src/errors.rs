@@ -9,8 +9,6 @@ use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, is_timeou
 pub const REFUSED: &str = "connection refused";
 /// The client's error if its connection breaks before the answer.
 pub const CONNECTION_LOST: &str = "connection lost";
-/// The client's error if it gives up.
-pub const TIMED_OUT: &str = "context deadline exceeded";
 /// The same, if it has not been able to connect by then.
 pub const UNCONNECTED: &str =
     "context deadline exceeded while waiting for connections to become ready";

@@ -3,10 +3,15 @@
 //! etcd's guarantees call an operation complete when its client has a response. After a timeout or
 //! a lost connection, a write may have taken effect, or may do so at any later time.
 
-use detsim_record::{AuthCall, Body, Call, History, Operation, Outcome, Reply};
+use std::collections::BTreeSet;
 
-use crate::errors::TIMED_OUT;
-use crate::model::Refusal;
+use detsim_record::{AuthCall, Blob, Body, Call, History, Operation, Outcome, Reply};
+
+use crate::model::{Refusal, Span};
+use crate::requests::{deletions, puts};
+
+/// The client's error if it gives up.
+pub const TIMED_OUT: &str = "context deadline exceeded";
 
 /// A write at the limit of its quota is applied and then refused with this text.
 pub const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -107,4 +112,32 @@ pub fn resolved(operation: &Operation) -> Option<Call> {
 /// Whether the operation certainly had no effect.
 pub fn had_no_effect(operation: &Operation) -> bool {
     matches!(completion(operation), Completion::Failed | Completion::Refused(_))
+}
+
+/// Keys that may be deleted: a delete request covers them, they were put with a lease, or a
+/// restored snapshot shows either.
+#[derive(Clone, Debug, Default)]
+pub struct DeletableKeys<'a> {
+    spans: Vec<Span<'a>>,
+    single: BTreeSet<&'a Blob>,
+}
+
+impl<'a> DeletableKeys<'a> {
+    /// Collects the deletable keys of a history.
+    pub fn of(history: &'a History) -> DeletableKeys<'a> {
+        let restored =
+            history.restored.iter().flat_map(|it| &it.content).flat_map(|it| it.changes.iter());
+        let restored = restored.filter(|it| it.is_delete || it.kv.lease != 0).map(|it| &it.kv.key);
+        let calls = history.operations.iter().filter(|it| !had_no_effect(it)).map(|it| &it.call);
+        let leased = calls.clone().flat_map(puts).filter(|put| put.lease != 0).map(|put| &put.key);
+        DeletableKeys {
+            spans: calls.flat_map(deletions).collect(),
+            single: restored.chain(leased).collect(),
+        }
+    }
+
+    /// Whether the key may be deleted.
+    pub fn holds(&self, key: &Blob) -> bool {
+        self.single.contains(key) || self.spans.iter().any(|span| span.holds(key))
+    }
 }

@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Body, Call, Compare, DeleteRange, History, KeyValue, Operator, Put, Range, RangeReply,
-    Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+    Body, Call, Compare, DeleteRange, KeyValue, Operator, Put, Range, RangeReply, Reply, Target,
+    Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
-use crate::model::Span;
-use crate::outcomes::had_no_effect;
+use crate::span::Span;
 
 /// One operation of an answered request, with its part of the reply.
 #[derive(Clone, Copy, Debug)]
@@ -223,32 +222,4 @@ pub fn payloads(call: &Call) -> Vec<usize> {
         | Part::Delete(DeleteRange { key, range_end, .. }) => key.0.len() + range_end.0.len(),
     };
     parts(call).into_iter().map(bytes).collect()
-}
-
-/// Keys that may be deleted: a delete request covers them, they were put with a lease, or a
-/// restored snapshot shows either.
-#[derive(Clone, Debug, Default)]
-pub struct DeletableKeys<'a> {
-    spans: Vec<Span<'a>>,
-    single: BTreeSet<&'a Blob>,
-}
-
-impl<'a> DeletableKeys<'a> {
-    /// Collects the deletable keys of a history.
-    pub fn of(history: &'a History) -> DeletableKeys<'a> {
-        let restored =
-            history.restored.iter().flat_map(|it| &it.content).flat_map(|it| it.changes.iter());
-        let restored = restored.filter(|it| it.is_delete || it.kv.lease != 0).map(|it| &it.kv.key);
-        let calls = history.operations.iter().filter(|it| !had_no_effect(it)).map(|it| &it.call);
-        let leased = calls.clone().flat_map(puts).filter(|put| put.lease != 0).map(|put| &put.key);
-        DeletableKeys {
-            spans: calls.flat_map(deletions).collect(),
-            single: restored.chain(leased).collect(),
-        }
-    }
-
-    /// Whether the key may be deleted.
-    pub fn holds(&self, key: &Blob) -> bool {
-        self.single.contains(key) || self.spans.iter().any(|span| span.holds(key))
-    }
 }

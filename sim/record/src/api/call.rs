@@ -238,6 +238,8 @@ pub enum Call {
 
 /// Placeholder for a reply field that an imported history does not record.
 pub const UNRECORDED: i64 = i64::MIN;
+/// The create revision of an imported put of which it is known only that its key existed before.
+pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// A key with its value and history counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -71,8 +71,8 @@ fn one_wiped_disk_of_three_excuses_no_broken_invariant() {
     assert_eq!(run.signature, "raft/log-matching");
     assert_eq!(
         sentence(&run),
-        "The cluster forgot changes that it had acknowledged: the log of n1 broke raft's log \
-         matching property, after the disk of n1 was wiped."
+        "An acknowledged write was lost: the log of n1 broke raft's log matching property, \
+         after the disk of n1 was wiped."
     );
 }
 
@@ -191,6 +191,6 @@ fn every_template_makes_one_sentence_with_or_without_evidence() {
 #[test]
 fn a_rule_of_two_checkers_is_named_after_the_first() {
     let both =
-        vec![finding("log/wrong-reply", 1, &[]), finding("linearizability/wrong-reply", 2, &[])];
+        vec![finding("app/wrong-reply", 1, &[]), finding("linearizability/wrong-reply", 2, &[])];
     assert_eq!(ranked(stale_read(), both).signature, "linearizability/wrong-reply");
 }

@@ -15,7 +15,23 @@ pub use self::renamed::{current_name, former_names};
 use self::table::ENTRIES;
 pub use self::table::Rule;
 pub use self::unknown::Unknown;
-use crate::Severity;
+use serde::{Deserialize, Serialize};
+
+/// How bad a finding is; decides the exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// A safety property was violated.
+    Safety,
+    /// The cluster did not recover though it could have.
+    Liveness,
+    /// A member crashed unexpectedly.
+    Crash,
+    /// An expectation of the scenario was not met: either the scenario or a member is wrong.
+    Unmet,
+    /// The harness is wrong, or a run was not deterministic.
+    Harness,
+}
 
 /// All that is known of a rule.
 #[derive(Debug)]

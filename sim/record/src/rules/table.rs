@@ -728,7 +728,8 @@ rules! {
     /// A request fails, or a watch breaks off, although its member is healthy or the recovery
     /// deadline has passed.
     NotServing "recovery" / "not-serving", Liveness, Raft("section 2"),
-        unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader, StreamLimit, OvertakenProposal, CompactedObserver];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader, StreamLimit,
+            OvertakenProposal, CompactedObserver];
     => "A request failed without a cause: {last} on {who}"
 
     /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is

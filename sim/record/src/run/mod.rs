@@ -14,6 +14,10 @@ use super::{
     Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
+/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
+/// report, which has its name, and says there what it has checked.
+pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
+
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
 /// Member failures outrank harness failures, and safety violations outrank everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

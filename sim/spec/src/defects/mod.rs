@@ -1,4 +1,5 @@
-//! The known defects of etcd's releases, and how runs keep clear of them. The judge recognizes them.
+//! The known defects of etcd's releases, and how runs keep clear of them.
+//! The judge recognizes them.
 
 mod catalog;
 

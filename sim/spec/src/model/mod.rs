@@ -10,7 +10,6 @@ mod lease;
 mod queues;
 mod range;
 mod refusal;
-mod span;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -18,6 +17,7 @@ mod txn;
 pub mod users;
 mod validate;
 
+pub use crate::span::Span;
 pub use access::Access;
 use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, History, Imported, KeyValue, Put, Range, RangeReply,
@@ -27,7 +27,6 @@ pub use lease::Lease;
 use lease::Leases;
 pub(crate) use range::{by_target, shown};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
-pub use span::Span;
 pub use store::Change;
 use store::Store;
 

@@ -4,11 +4,12 @@
 //! member after a lost connection. The headers of responses with events may therefore go back, and
 //! are replaced. An error ends a watch; whether it was justified is not checked.
 
-use detsim_record::{Blob, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage};
+use detsim_record::{
+    Blob, CREATED_EARLIER, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage,
+};
 
 use super::requests::{key_value, value};
 use super::schema::{self, WatchRequest};
-use detsim_spec::answers::CREATED_EARLIER;
 
 /// A watch with its messages, of which there is at least one.
 pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);

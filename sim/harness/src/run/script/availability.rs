@@ -39,7 +39,7 @@ mod tests {
         Body, Call, ClientId, FaultEvent, Header, MemberIndex, NemesisEvent, Range, RangeReply,
         Reply, Time,
     };
-    use detsim_spec::errors::TIMED_OUT;
+    use detsim_spec::outcomes::TIMED_OUT;
 
     use super::*;
 

@@ -5,7 +5,8 @@ use detsim_record::{
     Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, MemberIndex, Outcome, Watch,
     WatchMessage,
 };
-use detsim_spec::errors::{STREAM_ENDED, TIMED_OUT};
+use detsim_spec::errors::STREAM_ENDED;
+use detsim_spec::outcomes::TIMED_OUT;
 
 use super::responsiveness::tests::led;
 use crate::check::tests::script::{Script, get, put, us};

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown};
 use detsim_spec::describe;
-use detsim_spec::requests::DeletableKeys;
+use detsim_spec::outcomes::DeletableKeys;
 
 use self::changes::Changes;
 use self::proxy::Upstream;
@@ -27,7 +27,7 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::end_calls;
 use crate::check::support::real_time::HighestRevisions;
 
-/// A violated rule, what is wrong with the call, and the revision of the change that it contradicts.
+/// A violated rule, what is wrong with the call, and the revision that it contradicts.
 type Wrong = (Rule, String, i64);
 
 /// What is known of one application that serves the API.

@@ -9,7 +9,6 @@ use detsim_record::{
     AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, TxnOpReply,
     TxnReply, words,
 };
-use detsim_spec::describe;
 use detsim_world::{Detail, RawResponse};
 
 use self::hints::hint;
@@ -212,8 +211,9 @@ fn show(outcome: &Outcome) -> String {
             format!("ttl={ttl_s}s")
         }
         body @ (Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_)) => {
-            let pairs = Vec::from_iter(keys(body).iter().take(5).map(|kv| describe::key_value(kv)));
-            format!("count={} {}", count(body), pairs.join(", "))
+            let pair = |kv: &KeyValue| format!("{:?}={:?}", kv.key, kv.value);
+            let pairs = Vec::from_iter(keys(body).into_iter().take(5).map(pair));
+            format!("count={} {}", count(body), pairs.join(" "))
         }
         body => words::body(body),
     };

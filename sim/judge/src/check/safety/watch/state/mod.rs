@@ -1,5 +1,7 @@
 //! Checks one watch, message by message.
 
+mod cancellation;
+
 use std::collections::BTreeSet;
 
 use detsim_record::{
@@ -8,18 +10,11 @@ use detsim_record::{
 };
 use detsim_spec::answers::{has_gaps, is_consistent_with};
 use detsim_spec::describe;
-use detsim_spec::errors::is_auth_error;
 use detsim_spec::model::{Change, Span};
 
 use super::words::{describe_change, describe_event};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::Timeline;
-use crate::check::support::attribution::uses_authentication;
-
-/// `cancel_reason` of a watch on an empty range.
-const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
-/// `cancel_reason` of a watch from a negative revision.
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// The lifecycle stage of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -550,58 +545,5 @@ impl<'a, 'r> WatchState<'a, 'r> {
     fn is_empty(&self) -> bool {
         let Watch { key, range_end, .. } = self.watch;
         !key.is_empty() && Span::new(key, range_end).bounds().is_none()
-    }
-
-    /// Checks that a cancellation is justified.
-    fn cancel(&mut self, watched: &Watched) {
-        self.stage = WatchPhase::Cancelled;
-        let message = &watched.message;
-        let reason = message.cancel_reason.as_str();
-
-        let fits = match reason {
-            // A refusal has no other field that a client acts on.
-            _ if !message.events.is_empty() || message.fragment => false,
-            _ if !reason.is_empty() && message.compact_revision != 0 => false,
-            "" if message.compact_revision != 0 => return self.compacted(watched),
-            "" => {
-                !message.created
-                    && (self.operation.completed < watched.at || self.may_have_cancelled())
-            }
-            EMPTY_RANGE => message.created && self.is_empty(),
-            COMPACTED => message.created && self.watch.start_revision < 0,
-            reason => is_auth_error(reason) && uses_authentication(self.history),
-        };
-        if !fits {
-            let text =
-                format!("it was cancelled without a valid reason: {}", words::message(message));
-            self.violate(Rule::CancelReason, watched.at, &text);
-        }
-    }
-
-    /// Whether the watch is of a client whose requests to cancel are not recorded.
-    fn may_have_cancelled(&self) -> bool {
-        self.history.app_of(self.operation.client).is_some() || has_imported_watches(self.history)
-    }
-
-    /// Checks that the compaction happened, and that the watch needed a compacted revision.
-    fn compacted(&mut self, watched: &Watched) {
-        let compacted = watched.message.compact_revision;
-        // The revisions of an external cluster's other clients have no numbers of their own.
-        let may_be_between = self.history.external.is_some() && self.next == compacted;
-        let is_needed = self.has_diverged || self.next < compacted || may_be_between;
-        if !is_needed {
-            let text = format!(
-                "it was cancelled for compaction up to {compacted}, but needs only revisions from \
-                 {} on",
-                self.next
-            );
-            self.violate(Rule::CancelReason, watched.at, &text);
-        }
-        let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
-        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > watched.at)) {
-            let text =
-                format!("it was cancelled for compaction up to {compacted}, which never happened");
-            self.violate(Rule::CancelReason, watched.at, &text);
-        }
     }
 }

@@ -1,0 +1,67 @@
+//! Checks that a member had a reason to cancel a watch.
+
+use detsim_record::{Rule, Watched, words};
+use detsim_spec::errors::is_auth_error;
+
+use super::{WatchPhase, WatchState, has_imported_watches};
+use crate::check::support::attribution::uses_authentication;
+
+/// `cancel_reason` of a watch on an empty range.
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+/// `cancel_reason` of a watch from a negative revision.
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
+impl WatchState<'_, '_> {
+    /// Checks that a cancellation is justified.
+    pub(super) fn cancel(&mut self, watched: &Watched) {
+        self.stage = WatchPhase::Cancelled;
+        let message = &watched.message;
+        let reason = message.cancel_reason.as_str();
+
+        let fits = match reason {
+            // A refusal has no other field that a client acts on.
+            _ if !message.events.is_empty() || message.fragment => false,
+            _ if !reason.is_empty() && message.compact_revision != 0 => false,
+            "" if message.compact_revision != 0 => return self.compacted(watched),
+            "" => {
+                !message.created
+                    && (self.operation.completed < watched.at || self.may_have_cancelled())
+            }
+            EMPTY_RANGE => message.created && self.is_empty(),
+            COMPACTED => message.created && self.watch.start_revision < 0,
+            reason => is_auth_error(reason) && uses_authentication(self.history),
+        };
+        if !fits {
+            let text =
+                format!("it was cancelled without a valid reason: {}", words::message(message));
+            self.violate(Rule::CancelReason, watched.at, &text);
+        }
+    }
+
+    /// Whether the watch is of a client whose requests to cancel are not recorded.
+    fn may_have_cancelled(&self) -> bool {
+        self.history.app_of(self.operation.client).is_some() || has_imported_watches(self.history)
+    }
+
+    /// Checks that the compaction happened, and that the watch needed a compacted revision.
+    fn compacted(&mut self, watched: &Watched) {
+        let compacted = watched.message.compact_revision;
+        // The revisions of an external cluster's other clients have no numbers of their own.
+        let may_be_between = self.history.external.is_some() && self.next == compacted;
+        let is_needed = self.has_diverged || self.next < compacted || may_be_between;
+        if !is_needed {
+            let text = format!(
+                "it was cancelled for compaction up to {compacted}, but needs only revisions from \
+                 {} on",
+                self.next
+            );
+            self.violate(Rule::CancelReason, watched.at, &text);
+        }
+        let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
+        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > watched.at)) {
+            let text =
+                format!("it was cancelled for compaction up to {compacted}, which never happened");
+            self.violate(Rule::CancelReason, watched.at, &text);
+        }
+    }
+}

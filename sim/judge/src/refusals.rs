@@ -194,6 +194,6 @@ mod tests {
             run.put(30, 31, "k", "1", 2);
             run.put(32, 33, "k", "2", 2);
         });
-        assert_eq!(run.signature, "linearizability/lost-write");
+        assert_eq!(run.signature, "linearizability/wrong-revision");
     }
 }

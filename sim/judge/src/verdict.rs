@@ -91,7 +91,8 @@ fn take_consequences(run: &mut RunRecord) {
         let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
         is_of_cluster
             && causes.iter().any(|&(cause, own, since)| {
-                // A rule that precedes the cause names another cause, unless a quorum's disks are gone.
+                // A rule that precedes the cause names another cause, unless a quorum has
+                // lost its disks.
                 let follows = cause <= rule || history.has_lost_quorum_data(since, finding.at);
                 let spoils_data = matches!(own, Linearizability | Raft | Replicas | Headers)
                     || cause == Rule::SharedCluster;

@@ -303,10 +303,10 @@ fn no_kind_of_call_may_hang_in_a_healed_cluster() {
         let mut record = healthy.clone();
         let invoked = record.history.ended.before(Duration::from_secs(50));
         add(&mut record, 0, call.clone(), invoked, Duration::from_secs(40));
-        for (internals, rule) in [(Some(&record.internals), "hangs"), (None, "unanswered")] {
+        for internals in [Some(&record.internals), None] {
             let reports = check::all(&record.history, internals, &Selection::all());
             let mut findings = reports.iter().flat_map(|report| &report.findings);
-            assert!(findings.any(|finding| finding.rule == rule), "{call:?} is not {rule}");
+            assert!(findings.any(|finding| finding.rule == "hangs"), "{call:?} may hang");
         }
     }
 }

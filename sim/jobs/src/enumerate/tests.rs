@@ -95,7 +95,7 @@ fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_
     assert_eq!(record.verdict, Verdict::Passed);
     compare(&Uninterrupted::new(&whole), &mut record);
     assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
-    assert_eq!(record.signature, "uninterrupted/key-differs");
+    assert_eq!(record.signature, "uninterrupted/state-differs");
 }
 
 #[test]

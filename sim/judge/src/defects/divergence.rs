@@ -179,7 +179,7 @@ impl<'a> Case<'a> {
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
             let fits = |regression: &Regression| {
-                // Whether a later transaction or deletion changes a key may depend on the refused one.
+                // Whether a later request changes a key may depend on the refused one.
                 let since = history
                     .operations
                     .iter()

@@ -77,7 +77,7 @@ fn a_wrong_value_is_not_called_a_stale_read_because_of_a_concurrent_write() {
     let write = report("1", 2, 1, 2).lines().next().expect("it has three").to_owned();
     let concurrent = write.replace("\"Revision\":2", "\"Revision\":3").replace(":10,", ":45,");
     let text = report("9", 2, 1, 2) + &concurrent.replace(":20}", ":70}");
-    assert_eq!(rules(&imported(&text))[0].1, ["wrong-reply"]);
+    assert_eq!(rules(&imported(&text))[0].1, ["unwritten-value"]);
 }
 
 #[test]

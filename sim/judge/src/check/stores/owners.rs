@@ -108,8 +108,9 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
             Vec::from_iter(founders.split(',').filter_map(|it| Some(it.split_once('=')?.0)));
         let peers =
             history.members.indices().filter(|it| names.contains(&&*history.members[*it].0));
-        let adders = history.operations.iter().filter(|addition| {
-            matches!(&addition.call, Call::MemberAdd { peer_urls, .. } if peer_urls.iter().any(|url| founders.contains(url)))
+        let adders = history.operations.iter().filter(|addition| match &addition.call {
+            Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| founders.contains(url)),
+            _ => false,
         });
         links.push(peers.chain(adders.map(|it| it.member)).chain([process.member]).collect());
     }

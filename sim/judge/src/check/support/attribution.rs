@@ -94,7 +94,8 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
 
 /// Whether authentication may be enabled at some time of a run.
 pub(in crate::check) fn uses_authentication(history: &History) -> bool {
-    let enables = |operation: &Operation| matches!(&operation.call, Call::Auth(operation) if **operation == AuthCall::Enable);
+    let enable = Call::Auth(Box::new(AuthCall::Enable));
+    let enables = |operation: &Operation| operation.call == enable;
     let is_guarded = |restored: &Restored| {
         restored.content.as_ref().map_or(history.imported > 0, |it| it.is_guarded)
     };
@@ -304,7 +305,9 @@ mod tests {
 
     #[test]
     fn a_contradiction_is_a_finding_unless_entries_may_have_been_denied() {
-        for (is_guarded, expected) in [(false, &["log/wrong-revision"][..]), (true, &[])] {
+        for (is_guarded, expected) in
+            [(false, &["linearizability/wrong-revision"][..]), (true, &[])]
+        {
             let mut script = Script::new();
             script.put(1, 9, "a", "1", 3);
             if is_guarded {

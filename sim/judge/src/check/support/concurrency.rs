@@ -310,7 +310,7 @@ mod tests {
             campaign(script, 30, 2, 3);
             script.ok(40, 41, get("e/1"), 3, found_one(Some(first("v"))));
         });
-        assert_eq!(found, ["two-leaders"]);
+        assert_eq!(found, ["wrong-owner"]);
         let found = rules(|script| {
             lock(script, 10, 1, 2);
             lock(script, 30, 2, 3);
@@ -330,7 +330,7 @@ mod tests {
             resign(script, 2);
             leader(script, 2);
         });
-        assert_eq!(found, ["two-leaders"]);
+        assert_eq!(found, ["wrong-owner"]);
         let found = rules(|script| {
             campaign(script, 10, 1, 2);
             script.put(20, 21, "k", "v", 3);

@@ -4,8 +4,8 @@
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
 use detsim_record::{
-    Blob, Body, Call, Checker, Finding, History, KeyValue, OpId, Operation, Outcome, Put, Reply,
-    Target, TxnOp, TxnOpReply,
+    Blob, Body, Call, Checker, Finding, History, KeyValue, Operation, Outcome, Put, Reply, Target,
+    TxnOp, TxnOpReply,
 };
 use detsim_spec::outcomes::{Completion, completion};
 use detsim_spec::requests::{Step, taken};
@@ -21,12 +21,6 @@ fn findings(history: &History) -> Vec<Finding> {
         .into_iter()
         .flat_map(|report| report.findings)
         .collect()
-}
-
-/// The elements of a value that is a list: `[3 1 4]`.
-fn list(value: &Blob) -> Option<Vec<&[u8]>> {
-    let inner = value.0.strip_prefix(b"[")?.strip_suffix(b"]")?;
-    Some(inner.split(|byte| *byte == b' ').filter(|element| !element.is_empty()).collect())
 }
 
 /// A history without defects, with headers as three members of one cluster would write them.
@@ -233,50 +227,8 @@ fn an_append_that_was_overwritten_is_found() {
             guard.target = Target::Mod(read);
         }
         // Skip transactions whose own reads would expose the mutation.
-        txn.success.iter().all(|op| matches!(op, TxnOp::Put(_)))
+        read > 0 && txn.success.iter().all(|op| matches!(op, TxnOp::Put(_)))
     });
-}
-
-#[test]
-fn an_element_that_is_missing_from_a_later_list_is_found() {
-    check("append", &["unwritten-value", "lost-write", "wrong-reply"], |history, at| {
-        let Some((put, ..)) = append(&history.operations[at]) else { return false };
-        let Some(items) = list(&put.value) else { return false };
-        let (1.., Some(last)) = (items.len(), items.last()) else { return false };
-        let last = String::from_utf8_lossy(last).into_owned();
-        let without = |value: &mut Blob| {
-            let text = String::from_utf8_lossy(&value.0).into_owned();
-            let shorter = text.replace(&format!("{last} "), "");
-            let is_shorter = shorter.len() < text.len();
-            *value = Blob::text(&shorter);
-            is_shorter
-        };
-        let mut removed = false;
-        for operation in history.operations.iter_mut().filter(|op| op.id.0 as usize != at) {
-            if let Call::Txn(txn) = &mut operation.call {
-                for op in &mut txn.success {
-                    if let TxnOp::Put(later) = op
-                        && later.key == put.key
-                    {
-                        removed |= without(&mut later.value);
-                    }
-                }
-            }
-            for kv in pairs(operation).into_iter().filter(|kv| kv.key == put.key) {
-                without(&mut kv.value);
-            }
-        }
-        removed && is_read(history, &put, OpId(at as u32))
-    });
-}
-
-/// Whether another acknowledged append wrote a longer list to the same key.
-fn is_read(history: &History, put: &Put, writer: OpId) -> bool {
-    history.operations.iter().filter(|operation| operation.id != writer).any(|operation| {
-        append(operation).is_some_and(|(later, ..)| {
-            later.key == put.key && later.value.0.len() > put.value.0.len()
-        })
-    })
 }
 
 /// All pairs that a reply shows.
@@ -355,7 +307,7 @@ fn an_element_that_vanishes_is_found() {
 
 #[test]
 fn a_duplicated_element_is_found() {
-    check("set", &["wrong-reply"], |history, at| {
+    check("set", &["wrong-reply", "wrong-local-read"], |history, at| {
         match reply(&mut history.operations[at]).map(|reply| &mut reply.body) {
             Some(Body::Range(range)) if !range.kvs.is_empty() => {
                 let first = range.kvs[0].clone();

@@ -259,7 +259,8 @@ fn the_last_voter_misses_only_what_followed_the_removal_and_only_as_it_takes_ove
         for &member in voters {
             change(&mut script, MembershipChange::AddById { member, is_learner: false });
         }
-        script.put(1, 3, "k", "v", 2);
+        let write = script.put(1, 3, "k", "v", 2);
+        script.log(2, write);
         script.invoke(removed, Call::MemberRemove { id: 2 });
         script.get(read_at, read_at + 1, "k", None, 1);
         script.internals.raft = vec![leads(0, old_leader, 1), leads(3 * S, 0, 2)];
@@ -568,4 +569,31 @@ fn only_a_call_that_waits_beside_a_revoked_token_may_be_refused_for_it() {
         script("root", 30, put("k", "v")),
     ];
     only_first("waiter-token", ("3.7.5", "answers"), scripts);
+}
+
+#[test]
+fn only_a_compaction_is_told_again_and_only_among_many_watches() {
+    let script = |watchers_per_sync, again: WatchMessage| {
+        let mut script = Script::new();
+        script.history.settings.watchers_per_sync = watchers_per_sync;
+        script.put(1, 2, "k", "a", 2);
+        script.put(3, 4, "k", "b", 3);
+        script.ok(5, 6, Call::Compact { revision: 3, physical: false }, 3, Body::Compact);
+        let watch =
+            Call::Watch(Watch { key: Blob::text("k"), start_revision: 2, ..Watch::default() });
+        script.invoke(7, watch.clone());
+        let op = script.invoke(8, watch);
+        script.watched(op, 9, WatchMessage { revision: 3, created: true, ..Default::default() });
+        script.watched(op, 10, compacted());
+        script.watched(op, 11, again);
+        script
+    };
+    let event = Event { is_delete: false, kv: kv("k", "b", 2, 3, 2), prev_kv: None };
+    let late_event = WatchMessage { revision: 3, events: vec![event], ..Default::default() };
+    let scripts = [script(1, compacted()), script(512, compacted()), script(1, late_event)];
+    only_first("21174", ("3.7.5", "watch"), scripts);
+}
+
+fn compacted() -> WatchMessage {
+    WatchMessage { canceled: true, compact_revision: 3, ..Default::default() }
 }

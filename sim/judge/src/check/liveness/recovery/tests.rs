@@ -4,7 +4,7 @@ use detsim_record::{
     Alarm, AlarmEntry, Applied, Blob, Body, Call, Command, Committed, ConcurrencyCall, Operation,
     Severity,
 };
-use detsim_spec::outcomes::{NO_SPACE, TOO_LARGE};
+use detsim_spec::outcomes::NO_SPACE;
 
 use super::*;
 use crate::check::liveness::responsiveness;
@@ -80,17 +80,6 @@ fn operations_through_survivors_succeed_once_recovery_is_due() {
         }
         let expected: &[&str] = if is_bad || member == 1 { &["not-serving"] } else { &[] };
         assert_eq!(rules(&script), expected, "member {member} at {invoked}");
-    }
-}
-
-#[test]
-fn only_an_oversized_request_may_be_refused_as_such() {
-    for (bytes, expected) in [(2, 1), (1_000, 0)] {
-        let mut script = led();
-        script.history.settings.max_request_bytes = 1_024;
-        let op = script.invoke(2_500, put("a", &"x".repeat(bytes)));
-        script.fail(op, 2_501, TOO_LARGE);
-        assert_eq!(rules(&script), vec!["not-serving"; expected]);
     }
 }
 
@@ -224,16 +213,6 @@ fn a_timeout_is_a_failure_if_the_client_has_waited_as_long_as_the_call_may_take(
         script.unknown(op, 11_000_000 + waited_ms * 1_000);
         assert_eq!(rules(&script), vec!["not-serving"; expected], "{call:?} for {waited_ms} ms");
     }
-}
-
-#[test]
-fn operations_do_not_stay_unanswered() {
-    let mut script = led();
-    script.invoke(10, get("a"));
-    assert_eq!(rules(&script), ["unanswered"]);
-    let mut script = led();
-    script.invoke(3_500, get("a"));
-    assert_eq!(rules(&script), Vec::<String>::new());
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn reads_and_deletes_must_work_over_quota() {
         let op = script.invoke(at * 1_000_000, call);
         script.fail(op, at * 1_000_000 + 1, "etcdserver: mvcc: database space exceeded");
     }
-    assert_eq!(rules(&script), ["needs-no-space", "needs-no-space"]);
+    assert_eq!(rules(&script), ["false-refusal", "false-refusal"]);
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn only_a_large_request_is_too_large() {
         script.history.settings.max_request_bytes = 1_024;
         let op = script.invoke(20, put("a", &"x".repeat(bytes)));
         script.fail(op, 21, TOO_LARGE);
-        assert_eq!(rules(&script), vec!["not-too-large"; expected]);
+        assert_eq!(rules(&script), vec!["false-refusal"; expected]);
     }
 }
 

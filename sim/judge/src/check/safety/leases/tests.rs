@@ -223,17 +223,6 @@ fn an_older_grant_of_unknown_outcome_may_bring_the_id_back() {
 }
 
 #[test]
-fn keys_are_deleted_with_the_lease() {
-    let mut script = granted();
-    attach(&mut script, S, "a", 2);
-    revoke(&mut script, 2 * S, 3);
-    read(&mut script, 3 * S, &[], 3);
-    assert_eq!(rules(&script), NOTHING);
-    read(&mut script, 4 * S, &[of_lease("a", 2)], 3);
-    assert_eq!(rules(&script), ["keys-outlive-lease", "keys-outlive-lease"]);
-}
-
-#[test]
 fn a_historical_read_may_show_the_keys_of_an_ended_lease() {
     let mut script = granted();
     attach(&mut script, S, "a", 2);
@@ -256,18 +245,6 @@ fn watched(script: &mut Script, at: u64, deleted: &[(&str, i64)]) {
     };
     let events = deleted.iter().map(event).collect();
     script.watched(op, at, WatchMessage { revision: 9, events, ..WatchMessage::default() });
-}
-
-#[test]
-fn keys_are_deleted_in_one_revision() {
-    let mut script = granted();
-    watched(&mut script, 7 * S, &[("a", 3), ("b", 3)]);
-    assert_eq!(rules(&script), NOTHING);
-    let mut script = granted();
-    watched(&mut script, 7 * S, &[("a", 3), ("b", 4)]);
-    assert_eq!(rules(&script), ["partial-revoke"]);
-    read(&mut script, 7 * S, &[of_lease("c", 2)], 4);
-    assert_eq!(rules(&script), ["partial-revoke", "keys-outlive-lease"]);
 }
 
 #[test]
@@ -311,7 +288,7 @@ fn reported_ttls_must_be_correct() {
     assert_eq!(rules(&script), ["wrong-ttl"]);
     let mut script = granted();
     look(&mut script, S, 8);
-    assert_eq!(rules(&script), ["ttl-too-long"]);
+    assert_eq!(rules(&script), ["wrong-ttl"]);
     let mut script = granted();
     // A new leader resets the TTL and adds an election timeout.
     look(&mut script, 4 * S, 6);
@@ -460,7 +437,7 @@ fn played_histories_pass_and_their_mutants_do_not() {
                 }
                 _ => false,
             }),
-            ("ttl-too-long", |body| match body {
+            ("wrong-ttl", |body| match body {
                 Body::LeaseTimeToLive { ttl_s: ttl_s @ 0.., .. } => {
                     *ttl_s += 100;
                     true

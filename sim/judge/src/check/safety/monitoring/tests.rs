@@ -34,7 +34,7 @@ fn a_counter_falls_only_with_a_new_process() {
     scrape(&mut script, 20, &[("etcd_a_total", 4)], &[("etcd_c", 1)]);
     assert_eq!(broken(&script), [""; 0]);
     scrape(&mut script, 30, &[("etcd_a_total", 3)], &[]);
-    assert_eq!(broken(&script), ["counter-decreased"]);
+    assert_eq!(broken(&script), ["calls-miscounted"]);
     script.nemesis_event(27, 0, &[FaultEvent::Started(MemberIndex(0))]);
     assert_eq!(broken(&script), [""; 0]);
 }
@@ -46,8 +46,8 @@ fn calls_and_the_revision_lie_between_what_clients_saw_before_and_after() {
         (2, 3, &[]),
         (0, 4, &["calls-miscounted"]),
         (3, 2, &["calls-miscounted"]),
-        (1, 1, &["revision-gauge"]),
-        (2, 5, &["revision-gauge"]),
+        (1, 1, &["wrong-gauge"]),
+        (2, 5, &["wrong-gauge"]),
     ] {
         let mut script = Script::new();
         script.put(1, 2, "before", "", 2);
@@ -81,7 +81,7 @@ fn probe(script: &mut Script, path: &str, body: &str) {
 
 #[test]
 fn a_member_without_a_leader_says_so() {
-    for (lost_at, rules) in [(12, &[][..]), (9, &["leader-gauge", "healthy-without-leader"])] {
+    for (lost_at, rules) in [(12, &[][..]), (9, &["wrong-gauge", "healthy-without-leader"])] {
         let mut script = scraped(lost_at, &[]);
         probe(&mut script, "/readyz", "ok");
         probe(&mut script, "/livez", "ok");

@@ -136,7 +136,7 @@ fn a_local_read_is_refused_only_for_what_was_compacted() {
     let mut script = store();
     let refused = script.invoke_at(1, 30, local("a", 2));
     script.fail(refused, 31, "etcdserver: mvcc: required revision has been compacted");
-    assert_eq!(rules(&script), ["wrong-refusal"]);
+    assert_eq!(rules(&script), ["wrong-local-read"]);
     script.ok(22, 23, Call::Compact { revision: 3, physical: false }, 3, Body::Compact);
     assert_eq!(rules(&script), Vec::<String>::new());
 }

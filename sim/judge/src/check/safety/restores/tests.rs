@@ -66,7 +66,8 @@ fn a_refusal_that_spans_a_restore_belongs_to_no_cluster() {
 fn bumping_an_empty_store_sets_the_revision_to_the_bump() {
     let is_found = |reported: i64| {
         let mut script = Script::new();
-        let save = script.save(20, 22, 1, 0);
+        script.entry(1, Command::TermStart, None);
+        let save = script.save(20, 22, 1, 1);
         restored(&mut script, save, 1_000);
         script.get(110, 112, "a", None, reported);
         !rules(&script).is_empty()
@@ -120,7 +121,7 @@ fn saved_writes_must_not_be_missing() {
     let (mut script, save) = saved();
     restored(&mut script, save, 0);
     script.get(110, 112, "a", None, 2);
-    assert!(rules(&script).contains(&"linearizability/wrong-reply".to_owned()));
+    assert_eq!(rules(&script), ["linearizability/lost-write"]);
 }
 
 #[test]
@@ -228,25 +229,31 @@ fn a_client_must_not_see_the_revision_decrease_across_a_restore() {
     assert_eq!(rules(&script), Vec::<String>::new());
 }
 
-/// Grants a lease, enters a lock with it, and reads the contender key.
-fn enter(script: &mut Script, at: u64, lease: i64, token: i64) -> OpId {
-    let key = format!("lock/{lease:x}");
+/// Grants a lease, and enters a lock with it.
+fn enter(script: &mut Script, at: u64, lease: i64, token: i64) {
+    let key = Blob::text(&format!("lock/{lease:x}"));
     let granted = Body::LeaseGrant { id: lease, ttl_s: 60 };
-    script.ok(at, at + 1, Call::LeaseGrant { id: lease, ttl_s: 60 }, token - 1, granted);
-    let put = Put { key: Blob::text(&key), lease, ..Put::default() };
-    let entered = script.ok(at + 2, at + 3, Call::Put(put), token, Body::Put { prev_kv: None });
-    let found = KeyValue { lease, ..kv(&key, "", token, token, 1) };
-    script.get(at + 4, at + 5, &key, Some(found), token);
-    entered
+    let grant =
+        script.ok(at, at + 1, Call::LeaseGrant { id: lease, ttl_s: 60 }, token - 1, granted);
+    let put = Call::Put(Put { key, lease, ..Put::default() });
+    let put = script.ok(at + 2, at + 3, put, token, Body::Put { prev_kv: None });
+    for (at, op) in [(at + 1, grant), (at + 3, put)] {
+        let command = Command::Client(script.history.operations[op.0 as usize].call.clone());
+        match script.history.restored.is_empty() {
+            true => script.entry(at, command, Some(op)),
+            false => script.restored_entry(at, command, Some(op)),
+        }
+    }
 }
 
 #[test]
 fn a_restored_cluster_must_not_reissue_a_token() {
     let is_found = |bumped: i64, lease: i64| {
         let (mut script, save) = saved();
-        let late = enter(&mut script, 40, 0xa, 4);
-        script.log(43, late);
+        enter(&mut script, 40, 0xa, 4);
         restored(&mut script, save, bumped);
+        let first = script.put(105, 107, "b", "3", 3 + bumped);
+        script.restored_entry(106, Command::Client(put("b", "3")), Some(first));
         enter(&mut script, 110, lease, 4 + bumped);
         rules(&script).contains(&"restores/token-given-again".to_owned())
     };

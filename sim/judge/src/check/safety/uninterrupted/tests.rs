@@ -60,7 +60,7 @@ fn a_lost_key_is_found_even_if_the_script_never_reads_it() {
             sample.keys.retain(|kv| kv.key != Blob::text("kept"));
         }
     });
-    assert_eq!(rule(&findings), ["key-differs"]);
+    assert_eq!(rule(&findings), ["state-differs"]);
     let text = &findings[0].explanation;
     assert!(text.starts_with("n1 holds nothing at the end, but at revision"), "{text}");
     assert!(text.contains("\"kept\""), "{text}");
@@ -75,7 +75,7 @@ fn a_key_with_another_value_or_that_nobody_wrote_is_found() {
             }
         }
     });
-    assert_eq!(rule(&findings), ["key-differs"]);
+    assert_eq!(rule(&findings), ["state-differs"]);
     let findings = found(|killed, _| {
         for sample in &mut killed.internals.samples {
             let mod_revision = sample.revision;
@@ -83,7 +83,7 @@ fn a_key_with_another_value_or_that_nobody_wrote_is_found() {
             sample.keys.push(KeyValue { key, mod_revision, ..KeyValue::default() });
         }
     });
-    assert_eq!(rule(&findings), ["key-differs"]);
+    assert_eq!(rule(&findings), ["state-differs"]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_revision_reached_before_the_crash_must_survive() {
             sample.revision = 2;
         }
     });
-    assert_eq!(rule(&findings), ["key-differs"]);
+    assert_eq!(rule(&findings), ["state-differs"]);
     let text = &findings[0].explanation;
     assert!(text.starts_with("n1 ends at revision 2; revision 6 had been reached"), "{text}");
 }
@@ -164,7 +164,7 @@ fn a_write_refused_by_the_quota_may_have_taken_effect() {
             }
         })
     };
-    assert_eq!(rule(&refused("etcdserver: no leader")), ["key-differs"]);
+    assert_eq!(rule(&refused("etcdserver: no leader")), ["state-differs"]);
     assert_eq!(refused(NO_SPACE), []);
 }
 

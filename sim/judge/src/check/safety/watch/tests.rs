@@ -362,7 +362,7 @@ fn progress_requests_must_be_answered() {
     script.history.settings.recovery_within_ms = 1_000;
     script.history.healed = Some(us(100));
     script.history.survivors = vec![MemberIndex(0)];
-    script.history.ended = us(2_000_000);
+    script.history.ended = us(20_000_000);
     let asking = Watch { request_progress_ms: 100, ..all() };
     let report = watch(script.clone(), asking.clone(), with_created(batches()));
     assert_eq!(rules(report), ["progress-unanswered"]);
@@ -377,8 +377,10 @@ fn progress_requests_must_be_answered() {
     for (index, message) in with_created(batches()).into_iter().enumerate() {
         script.watched(op, 60 + index as u64, message);
     }
-    script.watched(op, 1_900_000, reported(6));
-    script.history.ended = us(2_000_000);
+    for second in 1..20 {
+        script.watched(op, second * 1_000_000, reported(6));
+    }
+    script.history.ended = us(20_000_000);
     let timeline = linearizability::check(&script.history, None, 100_000).timeline;
     assert_eq!(rules(check(&script.history, None, timeline.as_ref())), Vec::<String>::new());
 }
@@ -518,7 +520,7 @@ fn a_require_leader_watch_ends_after_a_long_time_without_a_leader() {
     assert_eq!(requiring_leader(strict.clone(), 3, None), Vec::<String>::new());
     assert_eq!(requiring_leader(strict.clone(), 5, None), ["kept-without-leader"]);
     assert_eq!(requiring_leader(all(), 5, None), Vec::<String>::new());
-    assert_eq!(requiring_leader(all(), 3, no_leader), ["needless-end"]);
+    assert_eq!(requiring_leader(all(), 3, no_leader), ["cancel-reason"]);
     // A slow client may be reading responses that were sent earlier.
     let slow = Watch { drain_bytes_per_s: 1, ..strict };
     assert_eq!(requiring_leader(slow, 5, None), Vec::<String>::new());
@@ -547,12 +549,12 @@ fn a_watch_must_not_end_with_no_leader_while_its_member_has_one() {
         script.internals.raft = states;
         rules(check(&script.history, Some(&script.internals), None))
     };
-    assert_eq!(found(0, vec![follower(1, 1)]), ["needless-end"]);
+    assert_eq!(found(0, vec![follower(1, 1)]), ["cancel-reason"]);
     assert_eq!(found(0, vec![follower(1, 1), follower(65, 0)]), Vec::<String>::new());
     assert_eq!(found(0, vec![follower(1, 0), follower(65, 1)]), Vec::<String>::new());
     // The shared stream may have been closed before the watch joined it.
     assert_eq!(found(2, vec![follower(0, 0), follower(50, 1)]), Vec::<String>::new());
-    assert_eq!(found(2, vec![follower(0, 1)]), ["needless-end"]);
+    assert_eq!(found(2, vec![follower(0, 1)]), ["cancel-reason"]);
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn the_lock_service_goes_by_the_keys_and_deletes_only_its_clients_key() {
             Body::Acquired { key: contender(lease).key(), create_revision: None },
         );
     });
-    check("log/unowed-write", [8, 7], |it, lease| {
+    check("linearizability/unowed-write", [8, 7], |it, lease| {
         it.leases();
         it.script.invoke(it.now, lock(8));
         let delete = DeleteRange { key: contender(lease).key(), ..DeleteRange::default() };
@@ -244,7 +244,7 @@ fn attributes_and_versions_follow_from_the_members() {
 
 #[test]
 fn an_entry_needs_permission() {
-    check("log/lost-write", [3, 2], |it, auth_revision| {
+    check("linearizability/lost-write", [3, 2], |it, auth_revision| {
         it.enables_auth();
         it.writes(put("a", "1"), Body::Put { prev_kv: None });
         it.names_root(auth_revision);
@@ -273,8 +273,8 @@ fn expiries_and_checkpoints_keep_the_ttl() {
         server.logs(Command::LeaseCheckpoints(vec![(7, left_s)]));
     };
     check("leases/ttl-too-short", [301, 299], saves);
-    check("leases/ttl-too-long", [301, 601], saves);
-    check("leases/ttl-too-long", [301, 600], |it, ttl_s| {
+    check("leases/wrong-ttl", [301, 601], saves);
+    check("leases/wrong-ttl", [301, 600], |it, ttl_s| {
         saves(it, 301);
         it.tells_ttl(ttl_s, &["l/7"]);
     });
@@ -324,7 +324,7 @@ fn fills(it: &mut Server, keys: usize, puts_per_compaction: usize) {
 
 #[test]
 fn an_alarm_is_needless_if_compactions_have_always_made_room() {
-    let rule = "replicas/needless-alarm";
+    let rule = "replicas/false-alarm";
     check(rule, [100, 1], |it, keys| fills(it, keys, 1));
     check(rule, [100, 1], |it, puts_per_compaction| fills(it, 1, puts_per_compaction));
     check(rule, [1, 1_000], |it, limit| {
@@ -354,11 +354,11 @@ fn a_member_knows_the_members_that_it_has_applied() {
             Body::Members { added: None, members },
         );
     };
-    check("membership/wrong-local-list", [2, 1], |it, count| {
+    check("membership/wrong-list", [2, 1], |it, count| {
         (1..=2).for_each(|id| adds(it, id, false));
         lists(it, count);
     });
-    check("membership/wrong-local-list", [true, false], |it, is_learner| {
+    check("membership/wrong-list", [true, false], |it, is_learner| {
         adds(it, 1, true);
         it.answers(
             Call::Status,

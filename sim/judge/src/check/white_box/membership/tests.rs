@@ -114,21 +114,21 @@ fn a_linearizable_list_shows_every_change_before_it_and_none_after() {
 #[test]
 fn a_local_list_shows_a_past_or_current_state() {
     let never = broken(|script| list(script, 80, 90, true, voters(&[1, 4])));
-    assert_eq!(never, ["wrong-local-list"]);
+    assert_eq!(never, ["wrong-list"]);
     let future = broken(|script| list(script, 55, 62, true, voters(&[1, 2, 4])));
-    assert_eq!(future, ["wrong-local-list"]);
+    assert_eq!(future, ["wrong-list"]);
     let acknowledged = broken(|script| list(script, 80, 90, true, voters(&[1, 2, 3, 4])));
-    assert_eq!(acknowledged, ["wrong-local-list"]);
+    assert_eq!(acknowledged, ["wrong-list"]);
 }
 
 #[test]
 fn a_change_is_answered_with_the_members_after_it() {
-    assert_eq!(broken(|script| drop(answer_of(script, 0).pop())), ["wrong-reply"]);
-    assert_eq!(broken(|script| answer_of(script, 1)[3].is_learner = true), ["wrong-reply"]);
+    assert_eq!(broken(|script| drop(answer_of(script, 0).pop())), ["wrong-list"]);
+    assert_eq!(broken(|script| answer_of(script, 1)[3].is_learner = true), ["wrong-list"]);
     let removed = broken(|script| answer_of(script, 2).push(entry(3, false)));
-    assert_eq!(removed, ["wrong-reply"]);
+    assert_eq!(removed, ["wrong-list"]);
     let moved = broken(|script| answer_of(script, 2)[0].peer_urls = url(9));
-    assert_eq!(moved, ["wrong-reply"]);
+    assert_eq!(moved, ["wrong-list"]);
     let other = broken(|script| match &mut script.history.operations[0].outcome {
         Some(Outcome::Ok(reply)) => {
             let members = answer_of(&mut churn(), 0).clone();
@@ -136,7 +136,7 @@ fn a_change_is_answered_with_the_members_after_it() {
         }
         other => panic!("{other:?}"),
     });
-    assert_eq!(other, ["wrong-reply"]);
+    assert_eq!(other, ["wrong-list"]);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn an_uncommitted_promotion_must_not_succeed() {
         let id = 4;
         script.ok(80, 90, Call::MemberPromote { id }, 0, members(voters(&[1, 2, 4])));
     });
-    assert_eq!(nobody, ["wrong-reply"]);
+    assert_eq!(nobody, ["wrong-list"]);
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn samples_of_different_processes_are_not_compared() {
 fn leaks_and_exceeded_limits_are_reported() {
     type Change = fn(&mut ResourceSample);
     let changes: [(Change, &str); 8] = [
-        (|it| it.streams = (3, 2), "streams-kept"),
+        (|it| it.streams = (3, 2), "state-kept"),
         (|it| it.watchers = (6, 4), "watchers-kept"),
         (|it| it.without_room = 1, "sent-without-room"),
         (|it| it.taken_behind = BEHIND_MAX + 1, "backlog-exceeded"),
@@ -172,7 +172,7 @@ fn a_purge_removes_excess_segments_freed_by_an_earlier_snapshot() {
 fn a_late_purge_is_reported() {
     let at = |at, requested| kept(at, (requested, 1), (0, 0), 0);
     assert_eq!(files([at(500, 1), at(31_500, 1), at(31_501, 2)]), [""; 0]);
-    assert_eq!(files([at(500, 1), at(31_501, 1)]), ["purge-missed"]);
+    assert_eq!(files([at(500, 1), at(31_501, 1)]), ["files-kept"]);
     assert_eq!(files([at(500, 1), at(31_000, 2), at(61_900, 2)]), [""; 0]);
 }
 

@@ -149,17 +149,6 @@ fn entries_are_applied_once_in_order() {
 }
 
 #[test]
-fn a_leader_holds_what_was_committed_before() {
-    assert_eq!(
-        broken(|run| {
-            run.raft[2].last_index = 2;
-            run.raft[2].commit = 2;
-        }),
-        ["leader-completeness"]
-    );
-}
-
-#[test]
 fn a_promoted_learner_has_a_non_empty_log() {
     let change = |index: u64, change| {
         committed(20, index, 2, Command::ConfChange { what: String::new(), change: Some(change) })

@@ -122,7 +122,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["console", "output", "args", "help", "hosted", "overwriting", "renamed", "commands"],
     ),
     ("sim/search/src/", &["swarm", "shrink", "certainty"]),
-    ("sim/detsim/src/", &["run", "invariance"]),
+    ("sim/detsim/src/", &["situations", "run", "invariance"]),
     (
         "sim/worlds/sandbox/src/",
         &[

@@ -40,6 +40,7 @@ pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
 pub mod invariance;
 pub mod run;
+mod situations;
 
 #[cfg(feature = "allocator")]
 pub use detsim_loop::allocator;

@@ -6,6 +6,8 @@ use detsim_judge::check::attribute_entries;
 use detsim_record::RunRecord;
 use detsim_world::World;
 
+use crate::situations::situations;
+
 /// Runs a script of built-in words in a fresh world that was made for the same seed.
 pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     run_with(&Registry::BUILT_IN, setup, world)
@@ -25,6 +27,7 @@ pub fn record(
 ) -> RunRecord {
     let mut record = detsim_harness::run::record(registry, setup, world, advance);
     attribute_entries(&record.history, &mut record.internals);
+    record.situations = situations(&record.history, &record.internals);
     record
 }
 

@@ -47,7 +47,6 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
     take_consequences(&mut run);
     let warnings = take_warnings(&mut run);
-    run.situations = check::situations(&run.history, &run.internals);
     let of_ending = findings_of_ending(&run, excuse.is_some());
     run.findings.extend(of_ending);
     (run.verdict, run.reason) = verdict_before_findings(&run, excuse);

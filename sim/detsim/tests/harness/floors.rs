@@ -16,7 +16,7 @@ const SEEDS: u64 = 150;
 /// Rules that must check something in 80 % of the seeds whose script has these words.
 const USUAL: [(&str, &str); 7] = [
     ("recovery/not-serving", ""),
-    ("recovery/unanswered", ""),
+    ("responsiveness/hangs", ""),
     ("recovery/no-leader", ""),
     ("recovery/election-storm", ""),
     ("recovery/lagging", ""),

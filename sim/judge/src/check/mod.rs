@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Call, CheckReport, External, History, Internals, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
-pub(crate) use safety::apps::situations::situations;
 pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
 pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;

@@ -95,9 +95,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             }
         }
     }
-    if known.log.is_none() {
-        owners::check(history, &mut report);
-    }
+    owners::check(history, &mut report);
     report.summarize(Rule::WrongField, "responses checked field by field");
     report.summarize(Rule::FalseError, "errors checked for what they assert");
     report.finish()

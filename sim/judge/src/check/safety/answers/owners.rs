@@ -1,5 +1,5 @@
 //! Checks that the `Lock` and `Election` services name only the oldest contender as the owner
-//! (contract-api.md, section 10.2). With a raft log, the checker `log` does that exactly.
+//! (contract-api.md, section 10.2). With a raft log, the checker `log` does that more exactly.
 //!
 //! Without one, it is not known when a member has written a contender's key. But an answer of a
 //! service implies that certain contenders were gone by a revision, and other answers may show that

@@ -6,7 +6,6 @@
 
 mod leases;
 mod served;
-pub(in crate::check) mod situations;
 #[cfg(test)]
 mod tests;
 mod watches;

@@ -14,7 +14,7 @@ use crate::check::report::{Evidence, Report};
 const RETRY: Duration = Duration::from_secs(5);
 
 /// When the process ended that made a call.
-pub(super) fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
+fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
     let mut ends = app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
     ends.find(|at| call.invoked <= *at).unwrap_or(Time::NEVER)
 }

@@ -12,8 +12,6 @@ use detsim_spec::errors::error_of;
 use detsim_spec::outcomes::INVALID_TOKEN;
 use detsim_spec::watches::watches_of;
 
-use super::watches::end_of_process;
-
 /// A member is stale if it lacks a revision that a client has known for this long.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
@@ -41,7 +39,9 @@ impl Subject<'_> {
         let (facts, mut calls) = (history.facts(), history.calls_of(app));
         let mut pauses =
             facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
-        let is_outlived = |call: &Operation| call.completed < end_of_process(history, app, call);
+        let is_outlived = |call: &Operation| {
+ facts.processes.ends(host).find(|at| call.invoked <= *at).is_none_or(|at| call.completed < at) && call.completed != Time::NEVER
+};
         match situation {
             Situation::AnyFault => self.has_met_fault() || self.has_met(Situation::OwnRestart),
             Situation::LostAnswer => {

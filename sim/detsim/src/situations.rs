@@ -40,8 +40,13 @@ impl Subject<'_> {
         let mut pauses =
             facts.faults.of_kind(FaultKind::Pause).filter(|it| it.fault.members.contains(&host));
         let is_outlived = |call: &Operation| {
- facts.processes.ends(host).find(|at| call.invoked <= *at).is_none_or(|at| call.completed < at) && call.completed != Time::NEVER
-};
+            facts
+                .processes
+                .ends(host)
+                .find(|at| call.invoked <= *at)
+                .is_none_or(|at| call.completed < at)
+                && call.completed != Time::NEVER
+        };
         match situation {
             Situation::AnyFault => self.has_met_fault() || self.has_met(Situation::OwnRestart),
             Situation::LostAnswer => {

@@ -162,7 +162,11 @@ const RESTORES: &str = "lease-grant 7 ttl=2s\nput e v lease=7\nput k a\nsave b\n
 
 #[test]
 fn a_restored_cluster_is_held_to_its_snapshot_and_that_to_its_source() {
-    is_found(RESTORES, "unwritten-value", spoil_value);
+    is_found(RESTORES, "wrong-reply", |history| {
+        if let Body::Range(range) = &mut reply(history).body {
+            range.kvs[0].version += 1;
+        }
+    });
     is_found(RESTORES, "wrong-snapshot", |history| {
         history.restored[0].content.as_mut().unwrap().changes[0].kv.value = Blob::text("w")
     });

@@ -39,10 +39,10 @@ use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::linearizability::{Basis, Timeline};
 use self::safety::{
-    answers, apps, authorization, headers, leases, linearizability, monitoring, reads, restores,
-    watch,
+    answers, apps, authorization, by_revision, headers, leases, linearizability, monitoring, reads,
+    restores, watch,
 };
-use self::stores::{Forced, Store, Undecoded, View};
+use self::stores::{Forced, Served, Store, Undecoded, View};
 use self::support::floors::Floors;
 use self::support::progress::Progress;
 use self::white_box::{flags, log, membership, raft, replicas, resources};
@@ -127,7 +127,12 @@ fn across_stores(
     match checker {
         Checker::Restores => Some(restores::check(history, internals, (stores, &timelines()))),
         Checker::App if !history.apps.is_empty() => {
-            Some(apps::check(history, internals, &timelines()))
+            let timelines = timelines();
+            let of_programs = Served::all(history).into_iter().map(|store| {
+                let timeline = store.cluster.and_then(|cluster| timelines[cluster]);
+                by_revision::check(history, &store, timeline)
+            });
+            Some(of_programs.fold(apps::check(history, internals, &timelines), merge))
         }
         Checker::Monitoring if history.external.is_none() && has_pages() => {
             Some(monitoring::check(history, internals.filter(|_| !is_forced)))

@@ -3,6 +3,7 @@
 pub(super) mod answers;
 pub(super) mod apps;
 pub(super) mod authorization;
+pub(super) mod by_revision;
 pub(super) mod headers;
 pub(super) mod leases;
 pub(super) mod linearizability;

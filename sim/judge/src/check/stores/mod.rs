@@ -1,5 +1,5 @@
 //! Splits a run into stores, so that each can be judged on its own. A store has keys, leases and
-//! revisions of its own: it is a cluster between its restores.
+//! revisions of its own: it is a cluster between its restores, or a program that serves etcd's API.
 //!
 //! Clusters that share a cluster ID, or a client's list of endpoints, count as one store. Clients
 //! cannot tell them apart, so whatever they contradict each other in is a finding.
@@ -8,6 +8,7 @@ mod forced;
 mod limits;
 mod owners;
 mod restored;
+mod served;
 mod undecoded;
 mod view;
 
@@ -21,8 +22,9 @@ pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
 pub(in crate::check) use self::owners::Owners;
 pub(in crate::check) use self::restored::{begun_at, origin};
+pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
-pub(in crate::check) use self::view::{View, end_calls};
+pub(in crate::check) use self::view::View;
 use super::support::concurrency;
 use crate::check::support::concurrency::requested;
 

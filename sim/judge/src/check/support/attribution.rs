@@ -305,17 +305,21 @@ mod tests {
 
     #[test]
     fn a_contradiction_is_a_finding_unless_entries_may_have_been_denied() {
-        for (is_guarded, expected) in
-            [(false, &["linearizability/wrong-revision"][..]), (true, &[])]
-        {
+        for (is_guarded, expected) in [
+            (false, &["linearizability/unowed-write", "linearizability/wrong-revision"][..]),
+            (true, &[]),
+        ] {
             let mut script = Script::new();
-            script.put(1, 9, "a", "1", 3);
+            script.put(1, 9, "a", "1", 2);
             if is_guarded {
                 let release = Release::parse("3.5.0");
                 script.history.processes.push(ServerProcess { release, ..Default::default() });
                 script.invoke(2, Call::Auth(Box::new(AuthCall::Enable)));
             }
-            assert_eq!(check(&mut script, &[(5, put("a", "1"))], Checker::Log), expected);
+            assert_eq!(
+                check(&mut script, &[(3, put("b", "1")), (5, put("a", "1"))], Checker::Log),
+                expected
+            );
         }
     }
 

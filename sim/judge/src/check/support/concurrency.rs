@@ -316,7 +316,7 @@ mod tests {
             lock(script, 30, 2, 3);
             script.ok(40, 41, get("e/1"), 3, found_one(Some(first(""))));
         });
-        assert_eq!(found, ["two-holders"]);
+        assert_eq!(found, ["wrong-owner"]);
     }
 
     #[test]

@@ -5,7 +5,6 @@
 //! the times of these lines are inexact, only a definite overlap is a violation.
 
 mod leases;
-mod served;
 #[cfg(test)]
 mod tests;
 mod watches;
@@ -30,7 +29,6 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::App);
     not_checked(history, &mut report);
-    served::check(history, timelines, &mut report);
     assertions(history, &mut report);
     holders(history, internals, &mut report);
     let model = if let [Some(only)] = timelines { Some(&only.model) } else { None };

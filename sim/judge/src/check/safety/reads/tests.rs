@@ -50,7 +50,7 @@ fn a_local_read_sees_only_what_is_committed() {
     script.answer(never, 31, 4, found_one(None));
     let early = script.invoke_at(1, 12, local("b", 0));
     script.answer(early, 13, 3, found_one(None));
-    assert_eq!(rules(&script), ["uncommitted-read", "uncommitted-read"]);
+    assert_eq!(rules(&script), ["wrong-local-read", "wrong-local-read"]);
 }
 
 #[test]

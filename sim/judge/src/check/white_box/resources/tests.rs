@@ -107,13 +107,13 @@ fn leaks_and_exceeded_limits_are_reported() {
     type Change = fn(&mut ResourceSample);
     let changes: [(Change, &str); 8] = [
         (|it| it.streams = (3, 2), "state-kept"),
-        (|it| it.watchers = (6, 4), "watchers-kept"),
-        (|it| it.without_room = 1, "sent-without-room"),
-        (|it| it.taken_behind = BEHIND_MAX + 1, "backlog-exceeded"),
-        (|it| it.longest_wait_ms = 8_001, "proposal-kept"),
-        (|it| it.appends_in_flight = INFLIGHT_MAX + 1, "inflight-exceeded"),
-        (|it| it.requests = (4, 3), "requests-kept"),
-        (|it| it.leases = (7, 8), "lease-times-kept"),
+        (|it| it.watchers = (6, 4), "state-kept"),
+        (|it| it.without_room = 1, "flow-control"),
+        (|it| it.taken_behind = BEHIND_MAX + 1, "flow-control"),
+        (|it| it.longest_wait_ms = 8_001, "state-kept"),
+        (|it| it.appends_in_flight = INFLIGHT_MAX + 1, "flow-control"),
+        (|it| it.requests = (4, 3), "state-kept"),
+        (|it| it.leases = (7, 8), "state-kept"),
     ];
     for (change, rule) in changes {
         let mut measured = measurements(1, 0);

@@ -1,11 +1,10 @@
-//! Checks the applications that serve etcd's API to other applications: proxies, and stores such as
-//! kine.
+//! The pass over the answers of a store that is a program: a proxy, or a server such as kine.
 //!
-//! Their calls cannot be replayed on the model, because such a server has writers that its clients
-//! do not see, itself included. But every answer names its revision. So the checker collects which
+//! Neither a log nor a search can put its calls in order, because it has writers that its clients
+//! do not see, itself included. But every answer names its revision. So this pass collects which
 //! key changed at which revision, and requires each answer and each watch to agree with that, and
-//! with the order in real time. For a proxy, the cluster's timeline has all changes. For a store,
-//! only those are known that it has shown to some client.
+//! with the order in real time. For a proxy, the cluster's timeline has all changes. Otherwise
+//! only those are known that the program has shown to some client.
 
 mod answers;
 mod changes;
@@ -16,7 +15,9 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown};
+use detsim_record::{
+    Call, CheckReport, Checker, History, OpId, Operation, Rule, Sequence, Time, Unknown,
+};
 use detsim_spec::describe;
 use detsim_spec::outcomes::DeletableKeys;
 
@@ -24,7 +25,7 @@ use self::changes::Changes;
 use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::stores::end_calls;
+use crate::check::stores::Served;
 use crate::check::support::real_time::HighestRevisions;
 
 /// A violated rule, what is wrong with the call, and the revision that it contradicts.
@@ -40,75 +41,46 @@ struct Server<'a> {
     deletable: Option<DeletableKeys<'a>>,
 }
 
-pub(super) fn check(history: &History, timelines: &[Option<&Timeline>], report: &mut Report) {
-    let Some(all) = history.between_apps.as_deref() else { return };
-    let mut by_host: BTreeMap<MemberIndex, Vec<&Operation>> = BTreeMap::new();
-    all.operations.iter().for_each(|it| by_host.entry(it.member).or_default().push(it));
-    for (host, calls) in by_host {
-        let (name, is_proxy) = (&history.members[host.0].0, proxy::is_proxy(history, &calls));
-        let began = history.facts().processes.starts(host).next().unwrap_or_default();
-        let (generation, replaced) =
-            if is_proxy { upstream_since(history, began) } else { (0, Time::NEVER) };
-        let is_late = |op: OpId, at| replaced <= at && all.operations[op.0 as usize].member == host;
-        if calls.iter().any(|it| it.reply().is_some() && is_late(it.id, it.completed))
-            || all.watched.iter().any(|it| is_late(it.op, it.at))
-        {
-            report.unknown(
-                Unknown::ReplacedUpstream,
-                format!("what {name} answered after its cluster's data was replaced"),
-            );
-        }
-        let earlier = (replaced != Time::NEVER).then(|| end_calls(all, replaced));
-        let all = earlier.as_ref().unwrap_or(all);
-        let calls = Vec::from_iter(all.operations.iter().filter(|it| it.member == host));
-        let timeline = timelines
-            .get(generation)
-            .copied()
-            .flatten()
-            .filter(|it| is_proxy && it.basis != Basis::Log);
-        let upstream = timeline.map(|it| Upstream::of(history, it, &calls));
-        let basis = if upstream.is_some() { "the cluster's history" } else { "each other" };
-        if is_proxy && upstream.is_none() {
-            report.not_checked(format!(
-                "whether {name} agrees with the cluster: no linearization is known"
-            ));
-        }
-        let is_unread = history.apps.iter().any(|it| it.unread_callees.contains(&host));
-        let of_cluster = history
-            .operations
-            .iter()
-            .filter(|it| is_proxy && (generation == 0 || began <= it.invoked));
-        let mut server = Server {
-            history,
-            changes: Changes::new(upstream),
-            acknowledged: [highest(calls.iter().copied()), highest(of_cluster)],
-            deletable: (!is_proxy && !is_unread).then(|| DeletableKeys::of(all)),
-        };
-        let (answers, events) = server.check(all, &calls, report);
-        let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
-        report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
-        report.checked(
-            &[Rule::Reliable, Rule::WrongEvent],
-            events,
-            &format!("events of {name}, against {basis}"),
-        );
-        report.not_checked(format!(
-            "what {name} answered other than keys, values and revisions, such as leases and errors"
-        ));
+/// Checks one program. `timeline` is that of its cluster, if it is a proxy and that is known.
+pub(in crate::check) fn check(
+    history: &History,
+    store: &Served<'_>,
+    timeline: Option<&Timeline>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::App);
+    let name = describe::member(history, store.host);
+    if store.has_later_answers {
+        let what = format!("what {name} answered after its cluster's data was replaced");
+        report.unknown(Unknown::ReplacedUpstream, what);
     }
+    let calls = store.operations();
+    let timeline = timeline.filter(|timeline| timeline.basis != Basis::Log);
+    let upstream = timeline.map(|timeline| Upstream::of(history, timeline, store));
+    let basis = if upstream.is_some() { "the cluster's history" } else { "each other" };
+    if store.cluster.is_some() && upstream.is_none() {
+        let what = format!("whether {name} agrees with the cluster: no linearization is known");
+        report.not_checked(what);
+    }
+    let is_unread = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
+    let of_cluster = history.operations.iter().filter(|operation| {
+        store.cluster.is_some_and(|cluster| cluster == 0 || store.began <= operation.invoked)
+    });
+    let mut server = Server {
+        history,
+        changes: Changes::new(upstream),
+        acknowledged: [highest(calls.iter().copied()), highest(of_cluster)],
+        deletable: (store.cluster.is_none() && !is_unread).then(|| DeletableKeys::of(&store.calls)),
+    };
+    let (answers, events) = server.check(&store.calls, &calls, &mut report);
+    let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
+    report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
+    let rules = [Rule::Reliable, Rule::WrongEvent];
+    report.checked(&rules, events, &format!("events of {name}, against {basis}"));
     report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
-}
-
-/// The newest of the run's clusters at a time, and when its data was next replaced.
-fn upstream_since(history: &History, since: Time) -> (usize, Time) {
-    let restores = history.restored.iter().filter_map(|it| Some(it.entered.first()?.1));
-    let losses = history
-        .facts()
-        .disturbances()
-        .chain(history.facts().processes.data_changes.iter().map(|it| it.at));
-    let losses = losses.filter(|at| history.has_lost_quorum_data(since, *at));
-    let next = restores.clone().chain(losses).filter(|at| since < *at).min();
-    (restores.filter(|at| *at <= since).count(), next.unwrap_or(Time::NEVER))
+    report.not_checked(format!(
+        "what {name} answered other than keys, values and revisions, such as leases and errors"
+    ));
+    report.finish()
 }
 
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {

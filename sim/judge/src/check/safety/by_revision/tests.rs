@@ -1,8 +1,8 @@
 //! Tests with a correct server, and with each way in which one can go wrong.
 
 use detsim_record::{
-    App, Blob, Body, ClientId, Compare, Event, MemberName, Operator, Outcome, Put, Range, Target,
-    Txn, TxnOp, TxnReply, Watch, WatchMessage,
+    App, Blob, Body, ClientId, Compare, Event, MemberIndex, MemberName, Operator, Outcome, Put,
+    Range, Target, Txn, TxnOp, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;

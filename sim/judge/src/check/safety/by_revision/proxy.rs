@@ -1,31 +1,13 @@
-//! Recognizes a proxy, and translates between its keys and the cluster's.
+//! Translates between a proxy's keys and the cluster's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem::discriminant;
 
-use detsim_record::{App, Blob, Body, Call, Compare, History, Operation, Txn};
+use detsim_record::{Blob, Body, Call, Compare, History, Operation, Txn};
 use detsim_spec::requests::puts;
 
 use crate::check::safety::linearizability::Timeline;
-
-/// Whether a server answers for the cluster: it gives the cluster's ID, or else it gives none
-/// and calls the members.
-pub(super) fn is_proxy(history: &History, calls: &[&Operation]) -> bool {
-    let id =
-        |operation: &Operation| Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0);
-    let given: BTreeSet<u64> = calls.iter().copied().filter_map(id).collect();
-    if given.is_empty() {
-        return forwarder(history, calls).is_some();
-    }
-    history.operations.iter().filter_map(id).any(|it| given.contains(&it))
-}
-
-/// The application that calls the members for a server: itself, or the last in a chain of proxies.
-fn forwarder<'a>(history: &'a History, calls: &[&Operation]) -> Option<&'a App> {
-    let next = |app: &&App| history.app_on(*app.callees.first()?);
-    let chain = std::iter::successors(history.app_on(calls[0].member), next);
-    chain.take(history.apps.len()).find(|app| !app.clients.is_empty())
-}
+use crate::check::stores::Served;
 
 /// The cluster behind a proxy.
 pub(super) struct Upstream<'a> {
@@ -36,15 +18,15 @@ pub(super) struct Upstream<'a> {
 
 impl<'a> Upstream<'a> {
     /// The namespace is the prefix with which most of the proxy's first calls reached the cluster.
-    pub fn of(history: &'a History, timeline: &'a Timeline, calls: &[&Operation]) -> Upstream<'a> {
+    pub fn of(history: &'a History, timeline: &'a Timeline, store: &Served<'_>) -> Upstream<'a> {
         const CALLS_MAX: usize = 100;
-        let last = forwarder(history, calls);
+        let calls = store.operations();
         let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
         for (call, own) in calls.iter().filter_map(|it| Some((it, key(it)?))).take(CALLS_MAX) {
             let mut forwarded = history.operations.iter().filter(|forwarded| {
                 (call.invoked..=call.completed).contains(&forwarded.invoked)
                     && discriminant(&forwarded.call) == discriminant(&call.call)
-                    && last.is_some_and(|app| app.clients.contains(&forwarded.client))
+                    && store.forwarder.is_some_and(|app| app.clients.contains(&forwarded.client))
             });
             if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(own)) {
                 *votes.entry(prefix).or_default() += 1;

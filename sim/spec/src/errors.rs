@@ -2,7 +2,7 @@
 
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
-use crate::model::{Model, NOT_PRIMARY, Refusal, users};
+use crate::model::{Model, NOT_PRIMARY, Refusal, stream_refusal, users};
 use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, is_timeout, revokes_token};
 
 /// The client's error if nothing listens at a member's address.
@@ -192,6 +192,9 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
         }
         // gRPC's own limits, and methods that a release lacks.
         it if it.contains("message larger than max") => !is_http,
+        it if it.starts_with("RangeStream ") => {
+            matches!(call, Call::Range(range) if stream_refusal(range) == Some(it))
+        }
         it if it.starts_with("unknown method") => {
             matches!(call, Call::Range(it) if it.streamed)
                 || matches!(call, Call::Downgrade { .. } | Call::Auth(_))

@@ -25,7 +25,7 @@ use detsim_record::{
 };
 pub use lease::Lease;
 use lease::Leases;
-pub(crate) use range::{by_target, shown};
+pub(crate) use range::{by_target, shown, stream_refusal};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use store::Change;
 use store::Store;

@@ -48,6 +48,17 @@ pub fn shown(range: &Range, kv: &KeyValue) -> KeyValue {
     KeyValue { value, ..kv.clone() }
 }
 
+/// The error with which `RangeStream` refuses a range, if it does (contract-api.md, section 2.5).
+pub fn stream_refusal(range: &Range) -> Option<&'static str> {
+    match (range.sort_target, range.sort_order) {
+        _ if !range.streamed => None,
+        (_, SortOrder::None) | (SortTarget::Key, SortOrder::Ascend) => {
+            has_filters(range).then_some("RangeStream does not support revision filters")
+        }
+        _ => Some("RangeStream does not support custom sort orders"),
+    }
+}
+
 fn has_filters(range: &Range) -> bool {
     [
         range.min_mod_revision,

@@ -16,20 +16,25 @@ use crate::check::support::writes::Writes;
 
 /// Returns one violation for each wrong answer. Where the pass could only say that an answer is
 /// wrong, its anomaly replaces that.
-pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
+pub(super) fn name(history: &History, mut found: Vec<Violation>) -> Vec<Violation> {
     let is_vague =
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
-    let suspect = suspect(history, &found);
-    let (mut vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
-    if let Some(refused) = suspect {
+    let first = found.iter().min_by_key(|violation| violation.evidence.at);
+    if let Some(refused) = first.filter(|it| is_vague(it)).and_then(|it| suspect(history, it)) {
         let clause =
             format!(". The wrong answers began after {} was refused", describe::operation(refused));
-        for violation in vague.iter_mut().filter(|it| !it.evidence.operations.contains(&refused.id))
+        // A headline compares the first operation with the last, so those keep their places.
+        for violation in
+            found.iter_mut().filter(|it| is_vague(it) || it.evidence.operations.len() > 1)
         {
-            violation.evidence.operations.insert(0, refused.id);
-            violation.explanation += &clause;
+            let cited = &mut violation.evidence.operations;
+            if !cited.contains(&refused.id) {
+                cited.insert(cited.len().saturating_sub(1), refused.id);
+                violation.explanation += &clause;
+            }
         }
     }
+    let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
     let mut all = [exact, anomalies(history), vague].concat();
     let mut answers = BTreeSet::new();
     all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
@@ -37,10 +42,8 @@ pub(super) fn name(history: &History, found: Vec<Violation>) -> Vec<Violation> {
 }
 
 /// The last write that was refused between a member's last right answer and the first wrong one.
-fn suspect<'a>(history: &'a History, found: &[Violation]) -> Option<&'a Operation> {
-    let first =
-        found.iter().min_by_key(|violation| violation.evidence.at)?.evidence.operations.last()?;
-    let wrong = &history.operations[first.0 as usize];
+fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation> {
+    let wrong = &history.operations[first.evidence.operations.last()?.0 as usize];
     let earlier = history
         .operations
         .iter()

@@ -1,6 +1,6 @@
 //! Handwritten histories: a valid and an invalid one for each rule.
 
-use detsim_record::{Blob, Body, Call, Command, OpId, Range, Txn, TxnOp};
+use detsim_record::{Blob, Body, Call, Command, OpId, Put, Range, Txn, TxnOp};
 
 use super::*;
 use crate::check::tests::script::{Script, found_one, get, kv, put};
@@ -256,4 +256,17 @@ fn a_read_must_see_what_a_serializable_read_has_shown() {
     script.ok(30, 40, Call::Range(local), 2, found_one(Some(kv("a", "1", 2, 2, 1))));
     script.get(50, 60, "a", None, 1);
     assert_eq!(rules(&script).1, rule("stale-read"));
+}
+
+#[test]
+fn wrong_answers_cite_the_refused_write_after_which_they_began() {
+    let mut script = Script::new();
+    let leased = Put { key: Blob::text("a"), lease: 7, ..Put::default() };
+    let refused = script.invoke(10, Call::Put(leased));
+    script.fail(refused, 20, "etcdserver: requested lease not found");
+    script.log(15, refused);
+    let next = script.put(30, 40, "b", "1", 3);
+    script.log(35, next);
+    let report = check(&script.history, Some(&script.internals), 1_000).report;
+    assert_eq!(report.findings[0].operations, [refused, next]);
 }

@@ -535,3 +535,37 @@ fn a_forced_member_may_lead_a_term_that_it_has_missed() {
     };
     assert!(is_exempt(&run) && !is_exempt(&simulate(&lines.replace("wait 3s\n", ""), 1)));
 }
+
+#[test]
+fn a_key_must_not_vanish_before_its_renewed_lease_ends() {
+    // The keep-alive is answered after the entry of the expiry was written.
+    let text = "cluster n1 n2 n3\nstart all\nexpect all ready\nmove-leader n1\n\
+                lease-grant 7 ttl=3s via=n1\nput a v lease=7 via=n1\nwait 2900ms\n\
+                disk n2 n3 sync-latency=800ms\nwait 900ms\n\
+                lease-keep-alive 7 via=n1 timeout=3s; expect any\nwait 1s\nheal\n\
+                get a via=n1; expect none\ncheck all\n";
+    let run = simulate(text, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
+    let promise = |history: &mut History| {
+        let mut operations = history.operations.iter_mut();
+        let renewal = operations.find(|it| it.call == Call::LeaseKeepAlive { id: 7 }).unwrap();
+        let Some(Outcome::Ok(reply)) = &mut renewal.outcome else { panic!("it has no answer") };
+        reply.body = Body::LeaseKeepAlive { id: 7, ttl_s: 3 };
+    };
+    for run in judged(&run, promise) {
+        assert_eq!(run.signature, "leases/expired-early", "{:?}", run.findings);
+    }
+}
+
+#[test]
+fn an_expected_finding_covers_its_consequences_and_no_earlier_violation() {
+    let text = "cluster n1 n2 n3\nstart all\nput a 1\nget a\nput b 2\nwait 1s\nkill all\n\
+                start n1 n2 wipe state=new\nget a via=n1\nwait 1s\n\
+                expect finding linearizability/lost-write\ncheck all\n";
+    let mut run = simulate(text, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
+    assert!(run.expected.iter().any(|finding| finding.checker != "linearizability"));
+    let Some(Outcome::Ok(first)) = &mut run.history.operations[0].outcome else { panic!() };
+    first.header.raft_term = 0;
+    assert_eq!(detsim::run::judge(&Registry::BUILT_IN, run).signature, "answers/wrong-field");
+}

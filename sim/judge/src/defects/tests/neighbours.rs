@@ -1,5 +1,7 @@
 //! For each defect that sweeps accept: a wrong answer that it explains, and neighbouring ones that
 //! must fail.
+//!
+//! Long because each known defect has a test of its own here.
 
 use detsim_record::{
     AuthCall, Blob, Body, Call, Command, ConcurrencyCall, Contender, Event, ExitCause, FaultEvent,
@@ -165,6 +167,12 @@ fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
         script
     };
     only_first("overtaken-renewal", ("3.7.5", "leases"), [stalled(0), stalled(1)]);
+    // The lease had expired before this keep-alive was sent, however recent the election.
+    let mut late = script(8, 10 * S + S / 2, 11 * S - 1);
+    late.nemesis_event(8 * S, 0, &[begins(0, FaultKind::Stall, 0)]);
+    late.nemesis_event(11 * S, 0, &[ends(0)]);
+    late.internals.raft = vec![leads(0, 0, 1)];
+    only_first("overtaken-renewal", ("3.7.5", "leases"), [stalled(0), late]);
 }
 
 #[test]

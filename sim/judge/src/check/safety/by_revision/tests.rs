@@ -40,8 +40,13 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     history.apps[0].clients = (0..3).map(ClientId).collect();
     history.ended = served.history.ended;
     history.between_apps = Some(Box::new(served.history));
+    history.append_served();
     let reports = all(&history, None, &Selection::named(["linearizability", "app"]).unwrap());
-    reports.into_iter().flat_map(|it| it.findings).map(|it| it.rule).collect()
+    let findings = Vec::from_iter(reports.into_iter().flat_map(|it| it.findings));
+    for cited in findings.iter().map(|finding| finding.operations.last().unwrap()) {
+        assert_eq!(history.operations[cited.0 as usize].member, SERVER);
+    }
+    findings.into_iter().map(|it| it.rule).collect()
 }
 
 /// The rules that a store and a proxy violate.

@@ -368,7 +368,7 @@ fn progress_requests_must_be_answered() {
     assert_eq!(rules(report), ["progress-unanswered"]);
     let mut shared = script.clone();
     let ahead = shared.invoke(6, Call::Watch(Watch { start_revision: 100, stream: 1, ..all() }));
-    shared.watched(ahead, 7, with_created(Vec::new()).remove(0));
+    shared.watched(ahead, 100, with_created(Vec::new()).remove(0));
     for (stream, rule) in [(1, None), (2, Some("progress-unanswered"))] {
         let beside = Watch { stream, ..asking.clone() };
         let report = watch(shared.clone(), beside, with_created(batches()));

@@ -321,7 +321,7 @@ pub struct History {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub between_apps: Option<Box<History>>,
     /// Once they are moved: the client of the first application in those calls. The others follow.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip)]
     pub first_caller: Option<ClientId>,
     /// Operations by number.
     pub operations: Vec<Operation>,

@@ -2,11 +2,24 @@
 //!
 //! The runner collects them apart, and the judge checks them apart, or a forwarded write would
 //! count twice. In a finished record they are ordinary operations, after those of the cluster.
+//! A saved record has them apart too, so that its format stays that of 0.2.0.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{ClientId, History, Operation};
 use crate::OpId;
 
 impl History {
+    pub(crate) fn save<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.with_served_apart().as_ref().unwrap_or(self).serialize(serializer)
+    }
+
+    pub(crate) fn load<'de, D: Deserializer<'de>>(deserializer: D) -> Result<History, D::Error> {
+        let mut history = History::deserialize(deserializer)?;
+        history.append_served();
+        Ok(history)
+    }
+
     /// Moves the calls in `between_apps` to the end of the operations.
     pub fn append_served(&mut self) {
         let Some(served) = self.between_apps.take() else { return };

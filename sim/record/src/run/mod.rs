@@ -170,6 +170,7 @@ pub struct RunRecord {
     #[serde(default)]
     pub execution: Execution,
     /// Black-box observations.
+    #[serde(serialize_with = "History::save", deserialize_with = "History::load")]
     pub history: History,
     /// White-box observations.
     pub internals: Internals,

@@ -212,8 +212,9 @@ fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
                 | ConcurrencyCall::Campaign { .. }
                 | ConcurrencyCall::Observe { .. }
         ),
-        Call::Concurrency(_) => {
-            matches!(refusal, Refusal::LeaseNotFound | Refusal::TooManyOps)
+        Call::Concurrency(call) => {
+            call.contender().is_some()
+                && matches!(refusal, Refusal::LeaseNotFound | Refusal::TooManyOps)
         }
         _ => call.is_linearizable() || call.is_serializable_read(),
     }

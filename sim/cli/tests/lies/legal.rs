@@ -70,7 +70,7 @@ const SURVIVALS: [(&str, &str); 13] = [
         "the hash of an earlier revision may be one that an earlier compaction kept",
     ),
     ("Metrics ", "only the series that `monitoring` names are checked"),
-    ("WatchEvents ", "the watch was closed before the rest was due"),
+    ("WatchEvents ", "nothing followed, and the watch reads slowly or was closed too soon"),
     (
         "omission ",
         "the watch shares its stream with a slow reader, or was closed before the rest was due",

@@ -167,8 +167,11 @@ fn a_revision_comes_in_one_response() {
     assert_eq!(rules_of(with_created(split.clone())), ["atomic", "atomic"]);
     split[3].fragment = true;
     let fragmented = Watch { fragment: true, ..all() };
-    let report = watch(store(), fragmented, with_created(split));
+    let report = watch(store(), fragmented.clone(), with_created(split));
     assert_eq!(rules(report), Vec::<String>::new());
+    let mut unfinished = batches();
+    unfinished[0].fragment = true;
+    assert_eq!(rules(watch(store(), fragmented, with_created(unfinished))), ["atomic"]);
 }
 
 #[test]

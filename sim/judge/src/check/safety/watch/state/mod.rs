@@ -179,6 +179,11 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 return;
             }
         }
+        // All fragments of a response have its header, and nothing comes between them.
+        let is_continuation = !message.events.is_empty() && message.revision == self.header;
+        if self.last.is_some_and(|(_, is_complete)| !is_complete) && !is_continuation {
+            self.violate(Rule::Atomic, watched.at, "the rest of a fragmented response is missing");
+        }
         self.header(watched);
         if message.fragment && !self.watch.fragment {
             self.violate(

@@ -18,7 +18,8 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
-use detsim_spec::model::{Change, Model};
+use detsim_spec::model::Model;
+use detsim_spec::requests::taken;
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
@@ -55,7 +56,7 @@ pub(in crate::check) fn check(
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
-        given_again(stores, timelines, &mut report);
+        given_again(history, &owners, &mut report);
         watches::check(history, &owners, timelines, &mut report);
         shared(history, &owners, &mut report);
         hashes(history, &owners, &mut report);
@@ -368,36 +369,26 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// A restored cluster must not reissue a fencing token to another contender, since tokens guard
 /// external resources.
-fn given_again(stores: &[Store<'_>], timelines: &[Option<&Timeline>], report: &mut Report) {
+fn given_again(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut given = BTreeMap::new();
-    for (generation, timeline) in
-        stores.iter().zip(timelines).take(stores[0].calls.history.restored.len() + 1)
-    {
-        let Some(timeline) = timeline else { continue };
-        for Change { kv, .. } in timeline.model.changes().iter().filter(|it| it.kv.version == 1) {
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        let steps = taken(&operation.call, reply).steps;
+        let cluster = owners.operation(operation);
+        for kv in steps.iter().flat_map(|step| step.kvs().0) {
             // etcd's recipe names a contender's key after its lock or election, and its lease.
             let name = kv.key.0.strip_suffix(format!("/{:x}", kv.lease).as_bytes());
+            let Some(name) = name.filter(|_| cluster <= history.restored.len()) else { continue };
             let token = kv.create_revision;
-            let Some(name) = name.filter(|_| kv.lease != 0 && !timeline.is_uncertain(token)) else {
-                continue;
-            };
-            let (first, earlier) = *given.entry((name, token)).or_insert((&kv.key, generation));
-            if *first != kv.key && !std::ptr::eq(earlier, generation) {
+            let (first, shown) = *given.entry((name, token)).or_insert((&kv.key, operation));
+            if *first != kv.key && owners.operation(shown) != cluster {
                 let text = format!(
                     "the token {token} was given to {first:?}, and after the restore again to \
                      {:?}: fencing with that token admits both",
                     kv.key
                 );
-                let shown = [earlier, generation].map(|store| {
-                    store
-                        .calls
-                        .history
-                        .operations
-                        .iter()
-                        .find(|it| reported_revision(it) >= Some(token))
-                });
-                let shown = Vec::from_iter(shown.into_iter().flatten());
-                report.find(Rule::TokenGivenAgain, Evidence::of(&shown), text);
+                report.find(Rule::TokenGivenAgain, Evidence::of(&[shown, operation]), text);
+                given.insert((name, token), (&kv.key, operation));
             }
         }
     }

@@ -229,14 +229,16 @@ fn a_client_must_not_see_the_revision_decrease_across_a_restore() {
     assert_eq!(rules(&script), Vec::<String>::new());
 }
 
-/// Grants a lease, and enters a lock with it.
+/// Grants a lease, enters a lock with it, and reads the contender key.
 fn enter(script: &mut Script, at: u64, lease: i64, token: i64) {
-    let key = Blob::text(&format!("lock/{lease:x}"));
+    let key = format!("lock/{lease:x}");
     let granted = Body::LeaseGrant { id: lease, ttl_s: 60 };
     let grant =
         script.ok(at, at + 1, Call::LeaseGrant { id: lease, ttl_s: 60 }, token - 1, granted);
-    let put = Call::Put(Put { key, lease, ..Put::default() });
+    let put = Call::Put(Put { key: Blob::text(&key), lease, ..Put::default() });
     let put = script.ok(at + 2, at + 3, put, token, Body::Put { prev_kv: None });
+    let found = KeyValue { lease, ..kv(&key, "", token, token, 1) };
+    script.get(at + 4, at + 5, &key, Some(found), token);
     for (at, op) in [(at + 1, grant), (at + 3, put)] {
         let command = Command::Client(script.history.operations[op.0 as usize].call.clone());
         match script.history.restored.is_empty() {

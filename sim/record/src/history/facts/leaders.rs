@@ -45,8 +45,8 @@ impl Facts {
                 open.remove(&member);
             }
             if leads {
-                // No raft state records the end of a process.
-                let ended = self.processes.ends(member).find(|ended| at < *ended);
+                // No raft state records the end of a process, but one may have the same time.
+                let ended = self.processes.ends(member).find(|ended| at <= *ended);
                 let until = ended.unwrap_or(Time::NEVER);
                 open.insert(member, all.len());
                 all.push(Leadership { cluster, member, identity, term, from: at, until });

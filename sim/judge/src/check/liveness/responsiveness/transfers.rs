@@ -21,13 +21,11 @@ pub(super) fn check(
             continue;
         }
         let states = || internals.raft.iter().filter(|state| state.at <= ended);
-        let Some(led) = states().rfind(|it| it.member == member && it.at < requested) else {
+        // The states may be those of an earlier process, and of another cluster after a restore.
+        let mut leaderships = health.leaderships.iter();
+        let Some(led) = leaderships.find(|led| led.member == member && led.holds(requested)) else {
             continue;
         };
-        // An earlier process had that state. This one is of another cluster, as after a restore.
-        if history.facts().processes.ends(member).any(|at| led.at < at && at < requested) {
-            continue;
-        }
         let has_successor =
             health.leaderships.iter().any(|next| next.from <= ended && next.term > led.term);
         let mut own = states().filter(|it| it.member == member && it.at >= requested);

@@ -96,12 +96,20 @@ fn impaired_answer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         .filter(|_| unmet.rule == Rule::ExpiredLate)
 }
 
-/// The client lost its connection while the request was open, and may not have been told.
+/// The client lost its connection while the request was open, and may not have been told. The
+/// requests that it sent on that connection later break off at the same instant.
 fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
+    let Unmet { operation, until, .. } = *unmet;
     let ended = health
-        .disconnection(unmet.operation)
-        .filter(|window| unmet.rule == Rule::Hangs && window.from <= unmet.until);
-    ended.map(Window::waiver).or_else(|| health.dead_connection(unmet.operation, unmet.until))
+        .disconnection(operation)
+        .filter(|window| unmet.rule == Rule::Hangs && window.from <= until);
+    let oldest =
+        health.history.operations.iter().find(|other| {
+            (other.member, other.completed) == (operation.member, operation.completed)
+        });
+    let oldest = oldest.filter(|_| has_error(unmet, Meaning::Connection)).unwrap_or(operation);
+    let dead = || [operation, oldest].iter().find_map(|it| health.dead_connection(it, until));
+    ended.map(Window::waiver).or_else(dead)
 }
 
 /// A watch joined a shared stream that had died since its last response.

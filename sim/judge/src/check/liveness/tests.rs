@@ -5,7 +5,7 @@ use detsim_record::{
     Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, MemberIndex, Outcome, Watch,
     WatchMessage,
 };
-use detsim_spec::errors::STREAM_ENDED;
+use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
 
 use super::responsiveness::tests::led;
@@ -77,5 +77,18 @@ fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
         let observer = script.invoke(30 * S, Call::Concurrency(Box::new(observe)));
         script.ok(at, at + 1, Call::Compact { revision: 6, physical: false }, 6, Body::Compact);
         script.fail(observer, 32 * S, STREAM_ENDED);
+    });
+}
+
+#[test]
+fn a_dead_connection_excuses_the_later_requests_that_break_off_with_it() {
+    check(Exemption::DeadConnection, 40 * S, 40 * S + 1, |script, at| {
+        let watch = Call::Watch(Watch { key: Blob::text("a"), ..Watch::default() });
+        let open = script.invoke(30 * S, watch);
+        script.watched(open, 30 * S + 1, WatchMessage { created: true, ..Default::default() });
+        script.history.tcp_timeouts.push((us(31 * S), MemberIndex(0)));
+        script.fail(open, 40 * S, CONNECTION_LOST);
+        let later = script.invoke(40 * S - 10, get("a"));
+        script.fail(later, at, CONNECTION_LOST);
     });
 }

@@ -26,11 +26,12 @@ use crate::check::support::replay::compactions;
 type Excuse = fn(&Health<'_>, &Unmet<'_>) -> Option<Waiver>;
 
 /// The first row that applies is counted.
-const EXCUSES: [Excuse; 18] = [
+const EXCUSES: [Excuse; 19] = [
     impairment,
     impaired_answer,
     lost_connection,
     dead_stream,
+    slow_redial,
     unreached_process,
     impatient_client,
     busy_harness,
@@ -115,6 +116,16 @@ fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 /// A watch joined a shared stream that had died since its last response.
 fn dead_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.dead_stream(unmet.operation)
+}
+
+/// A watch was sent while its member was down. TCP doubles its wait between attempts to connect, so
+/// the next one may come as long after the start as the member was down, and a second more.
+fn slow_redial(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
+    let Unmet { operation, from, until, allowed, .. } = *unmet;
+    let down = health.disconnection(operation).filter(|window| window.from <= from)?;
+    let redial = down.until.since(down.from) + Duration::from_secs(1);
+    (from == operation.invoked && until <= down.until.after(redial + allowed?))
+        .then_some(down.waiver())
 }
 
 /// A request failed before any client had reached the process. Clients wait before they dial again,

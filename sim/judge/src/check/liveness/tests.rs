@@ -2,8 +2,8 @@
 //! end at its bound. `scenarios/exemptions` does the same for the others.
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, MemberIndex, Outcome, Watch,
-    WatchMessage,
+    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, MemberIndex, Outcome,
+    Watch, WatchMessage,
 };
 use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
@@ -91,4 +91,18 @@ fn a_dead_connection_excuses_the_later_requests_that_break_off_with_it() {
         let later = script.invoke(40 * S - 10, get("a"));
         script.fail(later, at, CONNECTION_LOST);
     });
+}
+
+#[test]
+fn a_watch_that_is_sent_to_a_stopped_member_waits_for_the_next_attempt_to_connect() {
+    let is_found = |confirmed| {
+        let mut script = led();
+        script.nemesis_event(10 * S, 0, &[FaultEvent::Ended(MemberIndex(0))]);
+        script.nemesis_event(20 * S, 0, &[FaultEvent::Started(MemberIndex(0))]);
+        let watch = script.invoke(19 * S, Call::Watch(Watch::default()));
+        script.watched(watch, confirmed, WatchMessage { created: true, ..Default::default() });
+        let report = check::all(&script.history, None, &Selection::of(&[Checker::Watch])).remove(0);
+        report.findings.iter().any(|finding| finding.rule == "undelivered")
+    };
+    assert_eq!([30 * S, 50 * S].map(is_found), [false, true]);
 }

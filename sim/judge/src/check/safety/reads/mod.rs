@@ -8,7 +8,6 @@ mod tests;
 
 use detsim_record::{Call, CheckReport, History, Operation, Range, Reply, Rule};
 use detsim_spec::answers::Disagreement;
-use detsim_spec::errors::error_of;
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{Completion, completion};
 use detsim_spec::requests::{Step, ranges, taken};
@@ -51,9 +50,8 @@ pub(in crate::check) fn check(
 fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Report) {
     let wrong = match completion(operation) {
         Completion::Answered(reply) => answered(operation, reply, known),
-        _ => error_of(operation)
-            .and_then(Refusal::from_text)
-            .and_then(|it| refused(operation, it, known)),
+        Completion::Refused(refusal) => refused(operation, refusal, known),
+        Completion::Failed | Completion::Unknown => None,
     };
     if let Some(text) = wrong {
         report

@@ -35,9 +35,11 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         }
         logs.entry((entry.generation, entry.cluster)).or_default().push(entry);
     }
-    let owners = Owners::of(history, None);
+    let owners = Owners::of(history, Some(internals));
     let mut taken = BTreeSet::new();
-    for ((generation, _), mut log) in logs {
+    for ((generation, cluster), mut log) in logs {
+        let host = internals.raft.iter().find(|state| state.cluster == cluster);
+        let store = host.map_or(generation, |state| owners.store(state.member, generation));
         let mut matching = Matching {
             replay: Replay::new(history, internals),
             model: Model::new(&history.settings),
@@ -46,7 +48,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         };
         matching.inherit(history, &owners, &internals.committed, generation);
         let is_candidate = |operation: &&Operation| {
-            let is_own = |at| owners.member(operation.member, at) == generation;
+            let is_own = |at| owners.member(operation.member, at) == store;
             is_logged(&operation.call)
                 && is_unattributed(history, internals, operation)
                 && !taken.contains(&operation.id)

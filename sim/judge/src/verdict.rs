@@ -75,12 +75,16 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
 /// its own checker sees.
 fn take_consequences(run: &mut RunRecord) {
     use Checker::{Headers, Linearizability, Raft, Replicas};
-    let RunRecord { policy, history, expected, findings, .. } = run;
+    let RunRecord { policy, history, internals, expected, findings, .. } = run;
+    let owners = check::Owners::of(history, Some(internals));
+    // A restored cluster inherits the damage of its source, but an independent one does not.
+    let cluster = |finding: &Finding| finding.members.first().map(|host| owners.store(*host, 0));
     let causes =
         expected.iter().filter(|finding| policy.expected.iter().any(|name| finding.is_named(name)));
     let causes = Vec::from_iter(causes.filter_map(|cause| {
         let cited = cause.operations.iter().map(|op| history.operations[op.0 as usize].invoked);
-        Some((cause.known_rule()?, cause.checker.parse().ok()?, cited.fold(cause.at, Time::min)))
+        let since = cited.fold(cause.at, Time::min);
+        Some((cause.known_rule()?, cause.checker.parse().ok()?, since, cluster(cause)))
     }));
     expected.extend(findings.extract_if(.., |finding| {
         let (Some(rule), Ok(checker)) = (finding.known_rule(), finding.checker.parse::<Checker>())
@@ -89,13 +93,14 @@ fn take_consequences(run: &mut RunRecord) {
         };
         let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
         is_of_cluster
-            && causes.iter().any(|&(cause, own, since)| {
+            && causes.iter().any(|&(cause, own, since, place)| {
                 // A rule that precedes the cause names another cause, unless a quorum has
                 // lost its disks.
                 let follows = cause <= rule || history.has_lost_quorum_data(since, finding.at);
                 let spoils_data = matches!(own, Linearizability | Raft | Replicas | Headers)
                     || cause == Rule::SharedCluster;
-                since <= finding.at && follows && (spoils_data || own == checker)
+                let is_there = place.zip(cluster(finding)).is_none_or(|(one, other)| one == other);
+                since <= finding.at && is_there && follows && (spoils_data || own == checker)
             })
     }));
 }

@@ -32,6 +32,7 @@ pub use safety::linearizability::longest_order;
 pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::Selection;
+pub(crate) use stores::Owners;
 pub use support::attribution::attribute_entries;
 pub(crate) use white_box::membership::voters;
 

@@ -16,10 +16,11 @@ use detsim_spec::outcomes::is_no_space_error;
 
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
-use crate::cluster::member::{Member, Restart};
+use crate::cluster::member::{Member, Restart, Role};
 use crate::run::actions::await_stopped;
 use crate::run::audit;
 use crate::run::runner::{Ended, Runner};
+use crate::run::script::Role;
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
 
@@ -46,6 +47,19 @@ pub fn is_denial(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
 }
 
+/// Removes the hosts that were never added, and that follow a leader of their own.
+fn leave_out_strangers(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>) {
+    let (outside, inside): (Vec<MemberIndex>, Vec<MemberIndex>) =
+        members.iter().partition(|host| runner.cluster[**host].membership.role == Role::Outside);
+    for host in &outside {
+        let leader = runner.world.status(*host).leader.filter(|leader| outside.contains(leader));
+        let is_apart = |member: &MemberIndex| runner.world.status(*member).leader != leader;
+        if leader.is_some() && !inside.is_empty() && inside.iter().all(is_apart) {
+            members.retain(|member| member != host);
+        }
+    }
+}
+
 /// Waits until all required members serve requests and have applied the same entries.
 pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(), Stop> {
     // Recovery begins when the last restart has happened.
@@ -56,7 +70,8 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     // A slow request, such as a physical compaction, must leave the probes time to succeed.
     let until = until.max(runner.world.now().after(runner.time_limit(BEYOND)));
     runner.history.survivors.clear();
-    let clusters = runner.cluster.clusters();
+    let mut clusters = runner.cluster.clusters();
+    clusters.iter_mut().for_each(|cluster| leave_out_strangers(runner, cluster));
     for cluster in &clusters {
         let leads = await_agreement(runner, cluster, until)?;
         // A removal that timed out may have been committed after the last list of members.

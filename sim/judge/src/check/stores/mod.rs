@@ -20,7 +20,7 @@ use detsim_spec::errors::ELSEWHERE;
 
 pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
-pub(in crate::check) use self::owners::Owners;
+pub(crate) use self::owners::Owners;
 pub(in crate::check) use self::restored::{begun_at, origin};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;

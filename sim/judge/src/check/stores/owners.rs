@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::PerMember;
-use detsim_record::{Call, History, Internals, MemberIndex, OpId, Operation, Outcome, Time};
+use detsim_record::{
+    Call, History, Internals, MemberIndex, OpId, Operation, Outcome, ServerProcess, Time,
+};
 
 /// Assigns each operation to a cluster.
-pub(in crate::check) struct Owners<'a> {
+pub(crate) struct Owners<'a> {
     history: &'a History,
     by_entry: BTreeMap<OpId, usize>,
     /// The cluster id that each cluster reports.
@@ -102,7 +104,13 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
         by_cluster.entry(cluster).or_default().push(host);
     }
     let mut links = Vec::from_iter(by_cluster.into_values().chain([endpoints]));
-    for process in &history.processes {
+    // A server that has data ignores its `--initial-cluster`.
+    let has_data = |process: &&ServerProcess| {
+        let lives = &history.facts().processes;
+        let changed = lives.data_changed(process.member).filter(|at| *at <= process.started).last();
+        lives.starts(process.member).any(|at| changed <= Some(at) && at < process.started)
+    };
+    for process in history.processes.iter().filter(|process| !has_data(process)) {
         let founders = process.flag("initial-cluster").unwrap_or_default();
         let names =
             Vec::from_iter(founders.split(',').filter_map(|it| Some(it.split_once('=')?.0)));

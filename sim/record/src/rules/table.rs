@@ -243,7 +243,7 @@ rules! {
     /// Two members hold different states after the same entries.
     ReplicaDivergence "replicas" / "replica-divergence", Safety, Raft("figure 3"),
         unless [BitRot];
-    => "The data diverged: the same writes led to different contents on {who}"
+    => "The data diverged: {who} have different contents after the same Raft entry"
 
     /// A member's state is not what the model computes from the committed entries.
     ModelDivergence "replicas" / "model-divergence", Safety, Cluster("4.9"),

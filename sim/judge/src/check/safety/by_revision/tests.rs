@@ -153,7 +153,8 @@ fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
     assert_eq!(watched(&[2, 3, 4], 60), ["", ""]);
     assert_eq!(watched(&[2, 3], 1), ["", ""]);
     assert_eq!(watched(&[2, 3], 60), ["undelivered"; 2]);
-    for wrong in [&[3, 4][..], &[2, 4], &[2, 4, 3], &[2, 3, 3, 4]] {
+    for wrong in [&[3, 4][..], &[2, 4], &[2, 4, 3]] {
         assert_eq!(watched(wrong, 1), ["reliable"; 2], "{wrong:?}");
     }
+    assert_eq!(watched(&[2, 3, 3, 4], 1), ["wrong-event"; 2]);
 }

@@ -46,10 +46,11 @@ impl<'a> Received<'a> {
     pub fn check(&self, server: &Server<'_>, report: &mut Report) -> Result<(), (Time, Wrong)> {
         let mut owed = self.owed(&server.changes);
         for Watched { at, message, .. } in &self.messages {
-            let wrong = |text, revision| Err((*at, (Rule::Reliable, text, revision)));
+            let wrong = |rule, text, revision| Err((*at, (rule, text, revision)));
             let missed = |owed: &BTreeSet<(i64, &Blob)>, up_to| match owed.first() {
                 Some((revision, key)) if *revision <= up_to => {
-                    wrong(format!("skips the change of {key:?} at revision {revision}"), *revision)
+                    let text = format!("skips the change of {key:?} at revision {revision}");
+                    wrong(Rule::Reliable, text, *revision)
                 }
                 _ => Ok(()),
             };
@@ -57,6 +58,7 @@ impl<'a> Received<'a> {
                 missed(&owed, kv.mod_revision - 1)?;
                 if !owed.remove(&(kv.mod_revision, &kv.key)) {
                     return wrong(
+                        Rule::WrongEvent,
                         format!(
                             "delivers the change of {:?} at revision {} twice, or unasked",
                             kv.key, kv.mod_revision

@@ -15,8 +15,8 @@ use crate::check::report::{Evidence, Violation};
 use crate::check::support::writes::Writes;
 
 /// Returns one violation for each wrong answer. Where the pass could only say that an answer is
-/// wrong, its anomaly replaces that.
-pub(super) fn name(history: &History, mut found: Vec<Violation>) -> Vec<Violation> {
+/// wrong, its anomaly replaces that. With a log, only a write that it lacks counts as lost.
+pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) -> Vec<Violation> {
     let is_vague =
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
     let first = found.iter().min_by_key(|violation| violation.evidence.at);
@@ -35,7 +35,7 @@ pub(super) fn name(history: &History, mut found: Vec<Violation>) -> Vec<Violatio
         }
     }
     let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
-    let mut all = [exact, anomalies(history), vague].concat();
+    let mut all = [exact, anomalies(history, has_log), vague].concat();
     let mut answers = BTreeSet::new();
     all.retain(|it| it.evidence.operations.last().is_none_or(|last| answers.insert(*last)));
     all
@@ -61,7 +61,7 @@ fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation>
     refused.find(|it| it.call.may_put() || deletions(&it.call).next().is_some())
 }
 
-fn anomalies(history: &History) -> Vec<Violation> {
+fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let writes = Writes::of(history, |_| true);
     let answered = history.operations.iter().filter(|it| it.call.is_linearizable());
     let answered = answered.filter_map(|it| Some((it, taken(&it.call, it.reply()?))));
@@ -96,7 +96,7 @@ fn anomalies(history: &History) -> Vec<Violation> {
         let revision = |operation: &Operation| operation.reply().map(|reply| reply.header.revision);
         let is_seen_later =
             last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
-        let is_lost = revision(write) <= revision(read) && !is_seen_later;
+        let is_lost = !has_log && revision(write) <= revision(read) && !is_seen_later;
         let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
         let fact = format!("does not show what was written to {:?} by the earlier", put.key);
         found.push(between(rule, read, &fact, write));

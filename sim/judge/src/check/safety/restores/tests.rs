@@ -121,7 +121,7 @@ fn saved_writes_must_not_be_missing() {
     let (mut script, save) = saved();
     restored(&mut script, save, 0);
     script.get(110, 112, "a", None, 2);
-    assert_eq!(rules(&script), ["linearizability/lost-write"]);
+    assert_eq!(rules(&script), ["linearizability/stale-read"]);
 }
 
 #[test]

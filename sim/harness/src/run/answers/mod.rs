@@ -213,7 +213,15 @@ fn show(outcome: &Outcome) -> String {
         body @ (Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_)) => {
             let pair = |kv: &KeyValue| format!("{:?}={:?}", kv.key, kv.value);
             let pairs = Vec::from_iter(keys(body).into_iter().take(5).map(pair));
-            format!("count={} {}", count(body), pairs.join(" "))
+            let branch = match body {
+                Body::Txn(txn) if txn.succeeded => "succeeded ",
+                Body::Txn(_) => "not-succeeded ",
+                _ => "",
+            };
+            format!("{branch}count={} {}", count(body), pairs.join(" "))
+        }
+        body @ Body::LeaseTimeToLive { keys, .. } if !keys.is_empty() => {
+            format!("{} keys={keys:?}", words::body(body))
         }
         body => words::body(body),
     };

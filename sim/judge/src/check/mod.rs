@@ -12,7 +12,6 @@
 
 mod health;
 mod liveness;
-mod obligations;
 mod report;
 mod safety;
 mod selection;

@@ -16,7 +16,7 @@ use detsim_spec::outcomes::is_no_space_error;
 
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
-use crate::cluster::member::{Member, Restart, Role};
+use crate::cluster::member::{Member, Restart};
 use crate::run::actions::await_stopped;
 use crate::run::audit;
 use crate::run::runner::{Ended, Runner};

@@ -13,9 +13,9 @@ use detsim_record::{
     Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Rule, Time,
 };
 
+use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::real_time::HighestRevisions;
-use crate::check::{Checker, obligations};
 use detsim_spec::describe;
 use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 
@@ -34,7 +34,12 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
         }
         let headers = lives.iter().map(Vec::len).sum();
         report.checked(
-            obligations::HEADERS,
+            &[
+                Rule::HeaderIdentity,
+                Rule::SharedIdentity,
+                Rule::RevisionWentBack,
+                Rule::TermWentBack,
+            ],
             headers,
             &format!("headers of {}", describe::member(history, member)),
         );
@@ -65,7 +70,7 @@ fn status_codes(history: &History, report: &mut Report) {
             report.find(Rule::StatusCode, Evidence::of(&[operation]), text);
         }
     }
-    report.checked(obligations::STATUS_CODES, refusals, "status codes of refusals");
+    report.checked(&[Rule::StatusCode], refusals, "status codes of refusals");
 }
 
 fn answered(operation: &Operation) -> Option<Answered<'_>> {

@@ -32,12 +32,12 @@ use detsim_spec::requests::puts;
 use self::clocks::Clocks;
 use self::life::{End, Life};
 use self::terms::Terms;
+use crate::check::Checker;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::stores::may_have_ttl;
 use crate::check::support::progress::Progress;
 use crate::check::support::writes::Writes;
-use crate::check::{Checker, obligations};
 
 /// Checks every lease.
 pub(in crate::check) fn check(
@@ -280,7 +280,7 @@ fn check_replies(
         {
             continue;
         }
-        report.count(obligations::TTLS, 1);
+        report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);
         let wrong = match &reply.body {
             Body::LeaseKeepAlive { .. } if !is_right => Some((
                 Rule::WrongTtl,

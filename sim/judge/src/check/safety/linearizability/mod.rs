@@ -18,7 +18,7 @@ mod witness;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Time, Unknown,
+    Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Rule, Time, Unknown,
 };
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::Completion;
@@ -27,9 +27,19 @@ pub(in crate::check) use timeline::{Basis, Timeline};
 use self::items::{Items, items};
 use self::observed::Observed;
 use self::search::{Found, Obstacle, search};
+use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
-use crate::check::{Checker, obligations};
 
+/// An operation has a place in a linear order, and the model's reply there.
+const ORDER: &[Rule] = &[
+    Rule::StaleRead,
+    Rule::LostWrite,
+    Rule::WrongReply,
+    Rule::WrongRevision,
+    Rule::AbortedRead,
+    Rule::UnwrittenValue,
+    Rule::LostUpdate,
+];
 /// The search budget per operation of the search for the longest order.
 const STEPS_PER_OPERATION: u64 = 200;
 /// The floor of that reduced budget.
@@ -62,8 +72,18 @@ pub(in crate::check) fn check(
                 0 => "operations linearizable in the order of the raft log",
                 _ => "operations checked in the order of the raft log",
             };
-            report.checked(obligations::ORDER, logged.placed, what);
-            report.checked(obligations::WITNESS, logged.entries, "log entries");
+            report.checked(ORDER, logged.placed, what);
+            report.checked(
+                &[
+                    Rule::DoubleWrite,
+                    Rule::UnowedWrite,
+                    Rule::AlteredWrite,
+                    Rule::FailedWriteApplied,
+                    Rule::RealTimeOrder,
+                ],
+                logged.entries,
+                "log entries",
+            );
             violations.extend(logged.violations);
             Some(logged.timeline)
         }
@@ -130,7 +150,7 @@ fn by_search(
     let is_decided = !violations.is_empty();
     match if is_decided { Decision::Violated(Vec::new()) } else { decide(history, &items, steps) } {
         Decision::Linearizable(timeline) => {
-            report.checked(obligations::ORDER, count, "operations linearizable by search");
+            report.checked(ORDER, count, "operations linearizable by search");
             let open = format!(
                 "which of several possible linearizations the watches and serializable reads saw: \
                  {steps} search steps were not enough to decide"
@@ -141,7 +161,7 @@ fn by_search(
             timeline.map(|timeline| *timeline)
         }
         Decision::Violated(found) => {
-            report.checked(obligations::ORDER, count, "operations checked for linearizability");
+            report.checked(ORDER, count, "operations checked for linearizability");
             violations.extend(found);
             None
         }

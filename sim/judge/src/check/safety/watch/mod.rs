@@ -21,10 +21,10 @@ use self::require_leader::Leaders;
 use self::silence::Silences;
 use self::state::WatchState;
 use super::linearizability::Timeline;
+use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::liveness::{self, Unmet, excuse, slow_reader};
 use crate::check::report::Report;
-use crate::check::{Checker, obligations};
 
 /// Checks every watch.
 pub(in crate::check) fn check(
@@ -78,21 +78,38 @@ pub(in crate::check) fn check(
             ended += usize::from(leaders.check((operation, watch), received, slow, &mut report));
         }
     }
-    report.checked(obligations::WATCHES, watches.len(), "watches");
-    let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
-    report.checked(obligations::EVENTS, events, &format!("events of watches{basis}"));
-    report.count(obligations::EVENT_CONTENTS, timeline.map_or(0, |_| events));
+    report.checked(
+        &[
+            Rule::CreatedFirst,
+            Rule::AfterCancel,
+            Rule::NotRefused,
+            Rule::CancelReason,
+            Rule::WatchHeader,
+        ],
+        watches.len(),
+        "watches",
+    );
+    count_events(events, timeline, &mut report);
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
     if history.external.is_some() {
         report_external(history, &silent, (events, is_event_owed), &mut report);
     }
-    not_checked(timeline, &mut report);
     report.finish()
 }
 
-/// Reports the watch guarantees that were not checked.
-fn not_checked(timeline: Option<&Timeline>, report: &mut Report) {
+/// Reports which guarantees the events were checked against, and which need a timeline.
+fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report) {
+    let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
+    report.checked(
+        &[Rule::Filter, Rule::Ordered, Rule::Unique, Rule::Atomic, Rule::IsCreate, Rule::PrevKv],
+        events,
+        &format!("events of watches{basis}"),
+    );
+    report.count(
+        &[Rule::Resumable, Rule::Reliable, Rule::WrongEvent],
+        timeline.map_or(0, |_| events),
+    );
     if timeline.is_none() {
         report.not_checked(
             "whether events match the writes: no linearization is known, so gaps, wrong values and \

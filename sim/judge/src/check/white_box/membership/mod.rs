@@ -24,7 +24,6 @@ use detsim_record::{
 
 use self::log::{Change, Configuration, Log, Rules};
 use crate::check::Checker;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
 use detsim_spec::describe::{self, identities};
@@ -170,7 +169,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
         }
     }
     report.checked(
-        obligations::MEMBER_CONFIGURATIONS,
+        &[Rule::WrongConfiguration, Rule::VoidChange],
         compared,
         "configurations of members checked against the log",
     );

@@ -22,8 +22,8 @@ use detsim_record::{
 };
 use detsim_spec::describe;
 
+use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
-use crate::check::{Checker, obligations};
 
 /// Checks the internals.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
@@ -64,8 +64,16 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.leaders_complete(&internals.facts);
     raft.quorums(internals);
     let mut report = raft.report;
-    report.checked(obligations::RAFT_STATES, internals.raft.len(), "raft states");
-    report.checked(obligations::VOTES, internals.votes.len(), "votes that were sent");
+    report.checked(
+        &[Rule::ElectionSafety, Rule::TermMonotone, Rule::CommitMonotone, Rule::CommitBeyondLog],
+        internals.raft.len(),
+        "raft states",
+    );
+    report.checked(
+        &[Rule::VoteOnce, Rule::VoteDurable],
+        internals.votes.len(),
+        "votes that were sent",
+    );
     report.checked(&[Rule::AppliedOrder], internals.applied.len(), "applied entries");
     count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
@@ -82,20 +90,34 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 
 /// Counts the facts of each kind that the rules check.
 fn count_facts(facts: &[RaftFact], report: &mut Report) {
-    const KINDS: [(obligations::Rules, &str); 10] = [
+    const KINDS: [(&[Rule], &str); 10] = [
         (&[Rule::AckDurable], "append acknowledgements checked against the follower's disk"),
-        (obligations::COMMITS, "commits checked against the disks of a quorum"),
-        (obligations::ELECTED, "elections checked for a quorum of votes and a complete log"),
-        (obligations::CONFIGURATIONS, "configurations"),
+        (
+            &[Rule::CommitQuorum, Rule::CommitOldTerm],
+            "commits checked against the disks of a quorum",
+        ),
+        (
+            &[Rule::ElectionQuorum, Rule::LeaderNotVoter, Rule::LeaderCompleteness],
+            "elections checked for a quorum of votes and a complete log",
+        ),
+        (&[Rule::QuorumOverlap, Rule::ConfigurationAgreement], "configurations"),
         (&[Rule::ReadIndex], "read indices"),
         (&[Rule::LogMatching], "first entries of terms compared between logs"),
-        (obligations::RESUMED_LOGS, "raft logs at startup checked for the loss of synced writes"),
         (
-            obligations::DATABASES,
+            &[Rule::LogLost, Rule::VoteLost],
+            "raft logs at startup checked for the loss of synced writes",
+        ),
+        (
+            &[
+                Rule::DatabaseDamaged,
+                Rule::DatabaseBehindSnapshot,
+                Rule::DatabaseAheadOfLog,
+                Rule::DatabaseLost,
+            ],
             "databases at startup checked against the log and what had been synced",
         ),
-        (obligations::REPLACEMENTS, "replacements of log entries"),
-        (obligations::APPENDED_CHANGES, "configuration changes that leaders appended"),
+        (&[Rule::CommittedReplaced, Rule::LeaderAppendOnly], "replacements of log entries"),
+        (&[Rule::OneChange], "configuration changes that leaders appended"),
     ];
     let mut counts = [0; KINDS.len()];
     for fact in facts {

@@ -22,7 +22,6 @@ use detsim_record::{
 
 use crate::check::Checker;
 use crate::check::health::Health;
-use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
@@ -70,7 +69,7 @@ pub(in crate::check) fn check(
         process.held(health, &mut report);
     }
     report.checked(
-        obligations::RESOURCES,
+        &[Rule::StateKept, Rule::FlowControl],
         internals.measured.len(),
         "samples of members' resource usage checked against limits",
     );

@@ -1,6 +1,6 @@
 //! Checks that a member had a reason to cancel a watch.
 
-use detsim_record::{Rule, Watched, words};
+use detsim_record::{Rule, WatchMessage, words};
 use detsim_spec::errors::is_auth_error;
 
 use super::{WatchPhase, WatchState, has_imported_watches};
@@ -13,19 +13,18 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 
 impl WatchState<'_, '_> {
     /// Checks that a cancellation is justified.
-    pub(super) fn cancel(&mut self, watched: &Watched) {
+    pub(super) fn cancel(&mut self, message: &WatchMessage) {
         self.stage = WatchPhase::Cancelled;
-        let message = &watched.message;
         let reason = message.cancel_reason.as_str();
 
         let fits = match reason {
             // A refusal has no other field that a client acts on.
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
-            "" if message.compact_revision != 0 => return self.compacted(watched),
+            "" if message.compact_revision != 0 => return self.compacted(message),
             "" => {
                 !message.created
-                    && (self.operation.completed < watched.at || self.may_have_cancelled())
+                    && (self.operation.completed < self.now || self.may_have_cancelled())
             }
             EMPTY_RANGE => message.created && self.is_empty(),
             COMPACTED => message.created && self.watch.start_revision < 0,
@@ -34,7 +33,7 @@ impl WatchState<'_, '_> {
         if !fits {
             let text =
                 format!("it was cancelled without a valid reason: {}", words::message(message));
-            self.violate(Rule::CancelReason, watched.at, &text);
+            self.violate(Rule::CancelReason, &text);
         }
     }
 
@@ -44,8 +43,8 @@ impl WatchState<'_, '_> {
     }
 
     /// Checks that the compaction happened, and that the watch needed a compacted revision.
-    fn compacted(&mut self, watched: &Watched) {
-        let compacted = watched.message.compact_revision;
+    fn compacted(&mut self, message: &WatchMessage) {
+        let compacted = message.compact_revision;
         // The revisions of an external cluster's other clients have no numbers of their own.
         let may_be_between = self.history.external.is_some() && self.next == compacted;
         let is_needed = self.has_diverged || self.next < compacted || may_be_between;
@@ -55,13 +54,13 @@ impl WatchState<'_, '_> {
                  {} on",
                 self.next
             );
-            self.violate(Rule::CancelReason, watched.at, &text);
+            self.violate(Rule::CancelReason, &text);
         }
         let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
-        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > watched.at)) {
+        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > self.now)) {
             let text =
                 format!("it was cancelled for compaction up to {compacted}, which never happened");
-            self.violate(Rule::CancelReason, watched.at, &text);
+            self.violate(Rule::CancelReason, &text);
         }
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct WatchState<'a, 'r> {
     watch: &'a Watch,
     timeline: Option<&'a Timeline>,
     report: &'r mut Report,
+    /// When the response arrived that is being checked.
+    now: Time,
     stage: WatchPhase,
     /// The revision in the header of `created`.
     created: i64,
@@ -126,6 +128,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             watch,
             timeline,
             report,
+            now: operation.invoked,
             stage: WatchPhase::Requested,
             created: 0,
             first: watch.start_revision,
@@ -157,15 +160,16 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     /// Checks the next message.
     pub fn receive(&mut self, watched: &Watched) {
+        self.now = watched.at;
         let message = &watched.message;
         match (self.stage, message.created) {
-            (WatchPhase::Requested, true) => self.create(watched),
+            (WatchPhase::Requested, true) => self.create(message),
             (WatchPhase::Requested, false) => {
-                self.violate(Rule::CreatedFirst, watched.at, "its first message is not `created`");
+                self.violate(Rule::CreatedFirst, "its first message is not `created`");
                 self.stage = WatchPhase::Open;
             }
             (WatchPhase::Open, true) => {
-                self.violate(Rule::CreatedFirst, watched.at, "it was created twice");
+                self.violate(Rule::CreatedFirst, "it was created twice");
             }
             (WatchPhase::Open, false) => {}
             (WatchPhase::Cancelled, false) if is_confirmation(message) => {
@@ -175,61 +179,56 @@ impl<'a, 'r> WatchState<'a, 'r> {
             (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
                 let text =
                     format!("after its cancellation it received \"{}\"", words::message(message));
-                self.violate(Rule::AfterCancel, watched.at, &text);
+                self.violate(Rule::AfterCancel, &text);
                 return;
             }
         }
         // All fragments of a response have its header, and nothing comes between them.
         let is_continuation = !message.events.is_empty() && message.revision == self.header;
         if self.last.is_some_and(|(_, is_complete)| !is_complete) && !is_continuation {
-            self.violate(Rule::Atomic, watched.at, "the rest of a fragmented response is missing");
+            self.violate(Rule::Atomic, "the rest of a fragmented response is missing");
         }
-        self.header(watched);
+        self.header(message);
         if message.fragment && !self.watch.fragment {
-            self.violate(
-                Rule::Atomic,
-                watched.at,
-                "it received a fragment that it did not ask for",
-            );
+            self.violate(Rule::Atomic, "it received a fragment that it did not ask for");
         }
         for event in &message.events {
-            self.event(event, watched);
+            self.event(event);
         }
         if !message.events.is_empty() {
-            self.batch_ends(watched);
+            self.batch_ends(message);
         }
         if message.progress {
-            self.progress(watched);
+            self.progress(message);
         }
         if message.canceled {
-            self.cancel(watched);
+            self.cancel(message);
         }
         if let Some(what) = malformation(message).filter(|_| !has_imported_watches(self.history)) {
             self.violate(
                 Rule::CancelReason,
-                watched.at,
                 &format!("it received {}, {what}", words::message(message)),
             );
         }
     }
 
-    fn violate(&mut self, rule: Rule, at: Time, fact: &str) {
-        let evidence = Evidence { at, ..Evidence::of(&[self.operation]) };
+    fn violate(&mut self, rule: Rule, fact: &str) {
+        let evidence = Evidence { at: self.now, ..Evidence::of(&[self.operation]) };
         let text = format!("{}: {fact}", describe::operation(self.operation));
         self.report.find(rule, evidence, text);
     }
 
-    fn create(&mut self, watched: &Watched) {
+    fn create(&mut self, message: &WatchMessage) {
         self.stage = WatchPhase::Open;
-        self.created = watched.message.revision;
-        if self.watch.start_revision < 0 && !watched.message.canceled {
-            self.violate(Rule::NotRefused, watched.at, "its negative start revision was accepted");
+        self.created = message.revision;
+        if self.watch.start_revision < 0 && !message.canceled {
+            self.violate(Rule::NotRefused, "its negative start revision was accepted");
         }
-        if self.is_empty() && !watched.message.canceled {
-            self.violate(Rule::NotRefused, watched.at, "its empty range was accepted");
+        if self.is_empty() && !message.canceled {
+            self.violate(Rule::NotRefused, "its empty range was accepted");
         }
         if self.watch.start_revision == 0 {
-            self.first = watched.message.revision + 1;
+            self.first = message.revision + 1;
             self.next = self.first;
         }
     }
@@ -252,13 +251,12 @@ impl<'a, 'r> WatchState<'a, 'r> {
     }
 
     /// Checks that a header's revision exists, covers its events, and decreases only in a batch.
-    fn header(&mut self, watched: &Watched) {
-        let message = &watched.message;
+    fn header(&mut self, message: &WatchMessage) {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
                 let text =
                     format!("its compaction response is malformed: {}", words::message(message));
-                self.violate(Rule::CancelReason, watched.at, &text);
+                self.violate(Rule::CancelReason, &text);
             }
             return;
         }
@@ -266,7 +264,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if newest_event.is_some_and(|newest| newest > message.revision) {
             let text =
                 format!("a header's revision is below an event's: {}", words::message(message));
-            self.violate(Rule::WatchHeader, watched.at, &text);
+            self.violate(Rule::WatchHeader, &text);
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
         // has the last revision that it covers, and the others have the store's.
@@ -276,7 +274,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);
-            self.violate(Rule::WatchHeader, watched.at, &text);
+            self.violate(Rule::WatchHeader, &text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
         if is_batch {
@@ -286,17 +284,17 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
         if let Some(timeline) = self.timeline {
             let earliest_time = timeline.earliest_time(message.revision);
-            if earliest_time.is_none_or(|earliest_time| earliest_time > watched.at) {
+            if earliest_time.is_none_or(|earliest_time| earliest_time > self.now) {
                 let text = format!(
                     "a header says revision {}, which cannot have existed then",
                     message.revision
                 );
-                self.violate(Rule::WatchHeader, watched.at, &text);
+                self.violate(Rule::WatchHeader, &text);
             }
         }
     }
 
-    fn event(&mut self, event: &Event, watched: &Watched) {
+    fn event(&mut self, event: &Event) {
         self.events += 1;
         let revision = event.kv.mod_revision;
         let is_outside = !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key);
@@ -307,25 +305,25 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 "which its filter excludes"
             };
             let text = format!("it received {}, {why}", describe_event(event));
-            self.violate(Rule::Filter, watched.at, &text);
+            self.violate(Rule::Filter, &text);
             return;
         }
         self.begins_earlier(revision);
-        self.position(event, watched);
-        self.shape(event, watched);
+        self.position(event);
+        self.shape(event);
         if self.last.is_none_or(|(last, _)| last != revision) {
             self.of_last.clear();
         }
         self.of_last.insert((event.kv.key.clone(), event.is_delete));
         self.last = Some((revision, false));
         if !self.has_diverged && self.timeline.is_some() {
-            self.content(event, watched);
+            self.content(event);
         }
     }
 
     /// Checks that an event is in order, is not repeated, is not split from its revision, and is
     /// not covered by an earlier progress notification.
-    fn position(&mut self, event: &Event, watched: &Watched) {
+    fn position(&mut self, event: &Event) {
         let revision = event.kv.mod_revision;
         let (rule, instead) = if revision < self.first {
             (
@@ -350,11 +348,11 @@ impl<'a, 'r> WatchState<'a, 'r> {
         };
         self.has_diverged = true;
         let text = format!("it received {} {instead}", describe_event(event));
-        self.violate(rule, watched.at, &text);
+        self.violate(rule, &text);
     }
 
     /// Checks that an event's fields are consistent.
-    fn shape(&mut self, event: &Event, watched: &Watched) {
+    fn shape(&mut self, event: &Event) {
         let kv = &event.kv;
         let fits = if has_gaps(kv) {
             self.is_create_fits(event)
@@ -368,14 +366,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if !fits {
             self.violate(
                 Rule::IsCreate,
-                watched.at,
                 &format!("it received an impossible event: {}", describe_event(event)),
             );
         }
         if event.prev_kv.is_some() && !self.watch.prev_kv {
             let text =
                 format!("{} has a previous value that was not requested", describe_event(event));
-            self.violate(Rule::PrevKv, watched.at, &text);
+            self.violate(Rule::PrevKv, &text);
         }
     }
 
@@ -388,7 +385,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
     }
 
     /// Checks that the event is the watch's next change in the timeline.
-    fn content(&mut self, event: &Event, watched: &Watched) {
+    fn content(&mut self, event: &Event) {
         let Some(timeline) = self.timeline else { return };
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.owed_before(revision) {
@@ -399,7 +396,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 skipped.kv.mod_revision
             );
             let rule = if self.events == 1 { Rule::Resumable } else { Rule::Reliable };
-            self.violate(rule, watched.at, &text);
+            self.violate(rule, &text);
         }
         if revision > self.next {
             self.next = revision;
@@ -431,15 +428,15 @@ impl<'a, 'r> WatchState<'a, 'r> {
                     format!("it received {} instead of {instead}", describe_event(event)),
                 ),
             };
-            self.violate(rule, watched.at, &text);
+            self.violate(rule, &text);
         }
-        if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > watched.at)
+        if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > self.now)
             && !self.has_diverged
         {
             let text = format!("it received {} before that write happened", describe_event(event));
-            self.violate(Rule::WrongEvent, watched.at, &text);
+            self.violate(Rule::WrongEvent, &text);
         }
-        self.previous(event, watched, timeline);
+        self.previous(event, timeline);
     }
 
     /// The first undelivered change below `revision`, ignoring doubtful ones.
@@ -461,14 +458,14 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
     /// have been compacted. A new key has none, even if the same transaction has deleted it.
-    fn previous(&mut self, event: &Event, watched: &Watched, timeline: &Timeline) {
+    fn previous(&mut self, event: &Event, timeline: &Timeline) {
         if !self.watch.prev_kv || self.has_diverged {
             return;
         }
         let revision = event.kv.mod_revision;
         let is_new = !event.is_delete && event.kv.version == 1;
         let before = timeline.get_at(&event.kv.key, revision - 1).filter(|_| !is_new);
-        let may_be_compacted = revision - 1 < timeline.compact_revision_by(watched.at);
+        let may_be_compacted = revision - 1 < timeline.compact_revision_by(self.now);
         let fits = |before: Option<&KeyValue>| match &event.prev_kv {
             Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
             // An imported history may lack compactions.
@@ -484,15 +481,15 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 show(event.prev_kv.as_ref()),
                 show(before)
             );
-            self.violate(Rule::PrevKv, watched.at, &text);
+            self.violate(Rule::PrevKv, &text);
         }
     }
 
     /// Checks that a response that is not a fragment completes its last revision.
-    fn batch_ends(&mut self, watched: &Watched) {
+    fn batch_ends(&mut self, message: &WatchMessage) {
         let Some((revision, _)) = self.last else { return };
-        self.last = Some((revision, !watched.message.fragment));
-        if watched.message.fragment || self.has_diverged || self.timeline.is_none() {
+        self.last = Some((revision, !message.fragment));
+        if message.fragment || self.has_diverged || self.timeline.is_none() {
             return;
         }
         if let Some(left) = self.owed_before(revision + 1) {
@@ -501,19 +498,19 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 "a response ended in the middle of revision {revision}, without {:?}",
                 left.kv.key
             );
-            self.violate(Rule::Atomic, watched.at, &text);
+            self.violate(Rule::Atomic, &text);
         }
     }
 
     /// Checks that all events up to a progress notification's revision have been delivered.
-    fn progress(&mut self, watched: &Watched) {
-        let reported = watched.message.revision;
-        if !watched.message.events.is_empty() {
-            self.violate(Rule::Bookmarkable, watched.at, "a progress notification contains events");
+    fn progress(&mut self, message: &WatchMessage) {
+        let reported = message.revision;
+        if !message.events.is_empty() {
+            self.violate(Rule::Bookmarkable, "a progress notification contains events");
         }
         if self.last.is_some_and(|(last, _)| reported < last) {
             let text = format!("a progress notification at {reported} followed a later event");
-            self.violate(Rule::Bookmarkable, watched.at, &text);
+            self.violate(Rule::Bookmarkable, &text);
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
@@ -523,7 +520,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                  {}",
                 self.first
             );
-            self.violate(Rule::Bookmarkable, watched.at, &text);
+            self.violate(Rule::Bookmarkable, &text);
         }
         if !self.has_diverged
             && let Some(missing) = self.owed_before(reported + 1)
@@ -535,10 +532,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             );
             if may_be_overtaken && self.last.is_none() {
                 // The events may still follow, and are checked as if it had not come.
-                return self.violate(Rule::OvertakenProgress, watched.at, &text);
+                return self.violate(Rule::OvertakenProgress, &text);
             }
             self.has_diverged = true;
-            self.violate(Rule::Bookmarkable, watched.at, &text);
+            self.violate(Rule::Bookmarkable, &text);
         }
         self.progress = self.progress.max(reported);
         if reported >= self.next {

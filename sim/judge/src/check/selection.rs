@@ -1,6 +1,6 @@
 //! Selects checkers by their names in scenarios and command lines, and sets their search budget.
 
-use detsim_record::{Checker, Exemption, UnknownChecker};
+use detsim_record::{Checker, Exemption};
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
 const SEARCH_STEPS: u64 = 20_000_000;
@@ -57,24 +57,6 @@ impl Selection {
         Selection { checkers: checkers.to_vec(), search_steps: SEARCH_STEPS, withheld: Vec::new() }
     }
 
-    /// The checkers with these names; `all` selects every one.
-    ///
-    /// # Errors
-    ///
-    /// With the first name that is no checker's.
-    pub fn named<'a>(
-        names: impl IntoIterator<Item = &'a str>,
-    ) -> Result<Selection, UnknownChecker> {
-        let mut checkers = Vec::new();
-        for name in names {
-            match name {
-                "all" => checkers.extend_from_slice(Checker::ALL),
-                name => checkers.push(name.parse()?),
-            }
-        }
-        Ok(Selection::of(&checkers))
-    }
-
     /// Sets the step budget of the linearizability search.
     #[must_use]
     pub fn search_steps(self, search_steps: u64) -> Selection {
@@ -100,18 +82,5 @@ impl Selection {
     /// Whether the checker is selected.
     pub fn holds(&self, checker: Checker) -> bool {
         self.checkers.contains(&checker)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn checkers_are_found_by_name_and_all_means_every_one() {
-        assert_eq!(Selection::named(["all"]), Ok(Selection::all()));
-        assert_eq!(Selection::named(["replicas"]), Ok(Selection::of(&[Checker::Replicas])));
-        let error = Selection::named(["replica"]).expect_err("no such checker");
-        assert!(error.to_string().starts_with("no checker is called \"replica\": there are "));
     }
 }

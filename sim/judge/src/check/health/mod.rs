@@ -23,7 +23,7 @@ pub(super) use self::periods::Needs;
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
 use crate::check::liveness::SpaceEstimate;
-use crate::check::support::acknowledged::Acknowledged;
+use crate::check::support::real_time::HighestRevisions;
 
 /// The health of one cluster.
 pub struct Health<'a> {
@@ -52,7 +52,7 @@ pub struct Health<'a> {
     full_streams: OnceCell<Vec<Window>>,
     /// When a narrow `usual` link or disk was busy.
     backlogs: OnceCell<Vec<(Time, Time)>>,
-    acknowledged: OnceCell<Acknowledged>,
+    acknowledged: HighestRevisions<'a>,
     space: OnceCell<SpaceEstimate>,
 }
 
@@ -90,7 +90,7 @@ impl<'a> Health<'a> {
             excuses: OnceCell::new(),
             full_streams: OnceCell::new(),
             backlogs: OnceCell::new(),
-            acknowledged: OnceCell::new(),
+            acknowledged: HighestRevisions::of_all(history),
             space: OnceCell::new(),
             configurations: internals
                 .map(|it| service::configurations(history, it))
@@ -112,8 +112,8 @@ impl<'a> Health<'a> {
     }
 
     /// When clients were told of which revisions.
-    pub(super) fn acknowledged(&self) -> &Acknowledged {
-        self.acknowledged.get_or_init(|| Acknowledged::of(self.history))
+    pub(super) fn acknowledged(&self) -> &HighestRevisions<'a> {
+        &self.acknowledged
     }
 
     /// The space that the run's puts can take.

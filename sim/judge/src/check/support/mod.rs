@@ -1,7 +1,6 @@
 //! What checkers share to read a history: splitting, classifying and replaying operations, and
 //! comparing and describing replies. Nothing here is a checker.
 
-pub(super) mod acknowledged;
 pub(super) mod attribution;
 pub(crate) mod concurrency;
 pub(super) mod floors;

@@ -1,6 +1,6 @@
 //! The highest revision that any operation had returned before another was invoked.
 
-use detsim_record::Operation;
+use detsim_record::{History, Operation, Time};
 
 /// The operations that returned a higher revision than all before them, in the order of completion.
 pub(crate) struct HighestRevisions<'a>(Vec<(i64, &'a Operation)>);
@@ -10,6 +10,26 @@ impl<'a> HighestRevisions<'a> {
         returned.sort_by_key(|(_, operation)| operation.completion());
         returned.dedup_by(|next, highest| next.0 <= highest.0);
         HighestRevisions(returned)
+    }
+
+    /// Those of all answers in a history.
+    pub fn of_all(history: &'a History) -> Self {
+        let all = history.operations.iter();
+        Self::of(all.filter_map(|it| Some((it.reply()?.header.revision, it))).collect())
+    }
+
+    /// The newest revision that a client had been told of by a time.
+    pub fn by(&self, at: Time) -> i64 {
+        self.0[..self.0.partition_point(|it| it.1.completed <= at)]
+            .last()
+            .map_or(1, |it| it.0.max(1))
+    }
+
+    /// When a client was first told of a revision or a later one; `Time::NEVER` if none was.
+    pub fn first(&self, revision: i64) -> Time {
+        self.0
+            .get(self.0.partition_point(|it| it.0 < revision))
+            .map_or(Time::NEVER, |it| it.1.completed)
     }
 
     /// The highest revision returned before `later` was invoked, and who returned it first.

@@ -12,8 +12,8 @@ use detsim_record::{Blob, Body, ConcurrencyCall, History, Operation, Operator, R
 
 use crate::check::Report;
 use crate::check::report::Evidence;
-use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::concurrency::{Entrants, requested};
+use crate::check::support::real_time::HighestRevisions;
 use detsim_spec::describe;
 use detsim_spec::requests::{Step, Taken, taken};
 
@@ -27,7 +27,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
         return;
     }
     let contenders = contenders(history);
-    let acknowledged = Acknowledged::of(history);
+    let acknowledged = HighestRevisions::of_all(history);
     let entrants = Entrants::of(history);
     for (operation, call, reply) in calls {
         let mut require_gone = |tokens: RangeInclusive<i64>, revision: i64| {

@@ -41,7 +41,7 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     history.ended = served.history.ended;
     history.between_apps = Some(Box::new(served.history));
     history.append_served();
-    let reports = all(&history, None, &Selection::named(["linearizability", "app"]).unwrap());
+    let reports = all(&history, None, &Selection::of(&[Checker::Linearizability, Checker::App]));
     let findings = Vec::from_iter(reports.into_iter().flat_map(|it| it.findings));
     for cited in findings.iter().map(|finding| finding.operations.last().unwrap()) {
         assert_eq!(history.operations[cited.0 as usize].member, SERVER);

@@ -106,7 +106,7 @@ fn check<T>(signature: &str, values: [T; 2], write: impl Fn(&mut Server, T)) {
         write(&mut server, value);
         let Script { history, mut internals } = server.script;
         attribute_entries(&history, &mut internals);
-        let selection = Selection::named(signature.split('/').take(1)).unwrap();
+        let selection = Selection::of(&[signature.split('/').next().unwrap().parse().unwrap()]);
         Vec::from_iter(
             all(&history, Some(&internals), &selection)[0].findings.iter().map(|it| it.signature()),
         )

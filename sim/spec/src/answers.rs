@@ -80,7 +80,12 @@ impl Answer {
         header.and_then(|()| self.body(call, &got.body)).err()
     }
 
-    fn body(&self, call: &Call, got: &Body) -> Agreement {
+    /// Like [`Answer::disagreement`], for a reply without its header.
+    ///
+    /// # Errors
+    ///
+    /// With the first field that differs.
+    pub fn body(&self, call: &Call, got: &Body) -> Agreement {
         let sorted = &mut self.sorted.iter();
         match (call, got, &self.body) {
             (Call::Range(range), Body::Range(got), Body::Range(usual)) => {

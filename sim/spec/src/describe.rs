@@ -59,6 +59,14 @@ pub fn key_value(kv: &KeyValue) -> String {
     )
 }
 
+/// A put or a delete, with the pair that an event has for it.
+pub fn change(kv: &KeyValue, is_delete: bool) -> String {
+    match is_delete {
+        true => format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision),
+        false => format!("the put of {}", key_value(kv)),
+    }
+}
+
 /// Two pairs that differ. Their values are left out up to shortly before the first difference, so
 /// that it shows even in long lists.
 pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {

@@ -511,15 +511,15 @@ rules! {
     => "An invalid watch was accepted: {last} on {who}"
 
     /// A watch does not begin with the first change from its start revision on.
-    Resumable "watch" / "resumable", Safety, Api("3.10");
+    Resumable "watch" | "app" / "resumable", Safety, Api("3.10");
     => "A watcher did not get the events from its start revision on: {last} on {who}"
 
     /// Events arrive out of order.
-    Ordered "watch" / "ordered", Safety, Api("3.10");
+    Ordered "watch" | "app" / "ordered", Safety, Api("3.10");
     => "A watcher got events out of order: {last} on {who}"
 
     /// A progress notification names a revision that does not match the delivered events.
-    Bookmarkable "watch" / "bookmarkable", Safety, Api("3.10");
+    Bookmarkable "watch" | "app" / "bookmarkable", Safety, Api("3.10");
     => "A watcher that resumes from a progress notification may miss or repeat events: {who} sent \
         a wrong one to {last}"
 
@@ -534,12 +534,12 @@ rules! {
     => "A watcher missed an event: {last} on {who}"
 
     /// An event arrives twice.
-    Unique "watch" / "unique", Safety, Api("3.10");
+    Unique "watch" | "app" / "unique", Safety, Api("3.10");
     => "A watcher got an event twice: {last} on {who}"
 
     /// The events of one revision arrive in separate responses, or in fragments that the watch did
     /// not ask for.
-    Atomic "watch" / "atomic", Safety, Api("3.10");
+    Atomic "watch" | "app" / "atomic", Safety, Api("3.10");
     => "A watcher got the events of one revision in separate responses: {last} on {who}"
 
     /// An event does not match its write.
@@ -553,7 +553,7 @@ rules! {
     => "A watcher got a wrong previous value with an event: {last} on {who}"
 
     /// An event is of a key or a type that the watch did not ask for.
-    Filter "watch" / "filter", Safety, Api("3.4");
+    Filter "watch" | "app" / "filter", Safety, Api("3.4");
     => "A watcher got an event that it did not ask for: {last} on {who}"
 
     /// A watch response has an impossible revision in its header.

@@ -176,7 +176,21 @@ impl Model {
 
     /// A key as it was after `revision`.
     pub fn get_at(&self, key: &Blob, revision: i64) -> Option<&KeyValue> {
-        self.store.get_at(key, revision)
+        self.change_at(key, revision)?.live()
+    }
+
+    /// The last change of a key up to `revision`.
+    pub fn change_at(&self, key: &Blob, revision: i64) -> Option<&Change> {
+        self.store.change_at(key, revision)
+    }
+
+    /// The keys of a span as they were after `revision`, ascending.
+    pub fn range_at<'a>(
+        &'a self,
+        span: Span<'_>,
+        revision: i64,
+    ) -> impl Iterator<Item = &'a KeyValue> {
+        self.store.range_at(span, revision)
     }
 
     /// All live keys, ascending.
@@ -283,7 +297,7 @@ impl Model {
     }
 
     /// Loads a snapshot's content into an empty store.
-    fn import(&mut self, imported: &Imported) {
+    pub fn import(&mut self, imported: &Imported) {
         for &(id, ttl_s) in &imported.leases {
             self.leases.grant(id, ttl_s);
         }

@@ -4,10 +4,12 @@
 //! Changes can be undone in reverse order.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use detsim_record::{Blob, KeyValue};
 
 use super::Span;
+use crate::describe;
 
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +18,19 @@ pub struct Change {
     pub kv: KeyValue,
     /// The change is a delete.
     pub is_delete: bool,
+}
+
+impl Change {
+    /// The key after this change, unless it is deleted.
+    pub(super) fn live(&self) -> Option<&KeyValue> {
+        (!self.is_delete).then_some(&self.kv)
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&describe::change(&self.kv, self.is_delete))
+    }
 }
 
 /// All keys at all revisions.
@@ -82,16 +97,15 @@ impl Store {
         &self.changes[*position as usize].kv
     }
 
-    /// The key as it was after `revision`.
-    pub fn get_at(&self, key: &Blob, revision: i64) -> Option<&KeyValue> {
+    /// The last change of a key up to `revision`.
+    pub fn change_at(&self, key: &Blob, revision: i64) -> Option<&Change> {
         self.newest(*self.keys.get(key)?, revision)
     }
 
-    fn newest(&self, key: KeyNumber, revision: i64) -> Option<&KeyValue> {
+    fn newest(&self, key: KeyNumber, revision: i64) -> Option<&Change> {
         let positions = &self.positions[key.0 as usize];
         let after = positions.partition_point(|&at| self.revisions[at as usize] <= revision);
-        let change = &self.changes[positions[after.checked_sub(1)?] as usize];
-        (!change.is_delete).then_some(&change.kv)
+        Some(&self.changes[positions[after.checked_sub(1)?] as usize])
     }
 
     /// The live keys of a span, ascending.
@@ -113,7 +127,7 @@ impl Store {
         bounds
             .into_iter()
             .flat_map(|bounds| self.keys.range::<Blob, _>(bounds))
-            .filter_map(move |(_, &key)| self.newest(key, revision))
+            .filter_map(move |(_, &key)| self.newest(key, revision)?.live())
     }
 
     /// All live keys, ascending.
@@ -150,11 +164,11 @@ impl Store {
 
     /// Adds a change from a snapshot, which may lack the key's earlier history.
     pub fn import(&mut self, kv: &KeyValue, is_delete: bool) {
-        if !is_delete {
-            let number = self.find(&kv.key).unwrap_or_else(|| self.enter(&kv.key));
-            self.change(number, Change { kv: kv.clone(), is_delete });
-        } else if self.live.contains_key(&kv.key) {
+        let number = self.find(&kv.key).unwrap_or_else(|| self.enter(&kv.key));
+        if is_delete {
             self.delete(&kv.key, kv.mod_revision);
+        } else {
+            self.change(number, Change { kv: kv.clone(), is_delete });
         }
     }
 

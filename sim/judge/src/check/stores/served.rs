@@ -56,8 +56,8 @@ impl<'a> Served<'a> {
     }
 
     /// The calls that were sent to it.
-    pub fn operations(&self) -> Vec<&Operation> {
-        self.calls.operations.iter().filter(|call| call.member == self.host).collect()
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.calls.operations.iter().filter(|call| call.member == self.host)
     }
 }
 

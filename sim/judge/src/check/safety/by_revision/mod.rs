@@ -1,28 +1,27 @@
-//! The pass over the answers of a store that is a program: a proxy, or a server such as kine.
+//! Judges a store that is a program: a proxy, or a server such as kine.
 //!
 //! Neither a log nor a search can put its calls in order, because it has writers that its clients
-//! do not see, itself included. But every answer names its revision. So this pass collects which
-//! key changed at which revision, and requires each answer and each watch to agree with that, and
-//! with the order in real time. For a proxy, the cluster's timeline has all changes. Otherwise
-//! only those are known that the program has shown to some client.
+//! do not see, itself included. But every answer names its revision, and `order` builds a timeline
+//! from those. Answers and watches are then compared with that timeline's model, as a cluster's are.
+//!
+//! For a proxy, the cluster's timeline has all changes, so each answer must be exactly the model's.
+//! Of any other program, only those changes are known that it has shown to some client. Fields that
+//! depend on the others, such as versions and counts, are not compared.
 
 mod answers;
-mod changes;
-mod proxy;
+mod order;
 #[cfg(test)]
 mod tests;
 mod watches;
 
-use std::collections::BTreeMap;
-
 use detsim_record::{
-    Call, CheckReport, Checker, History, OpId, Operation, Rule, Sequence, Time, Unknown,
+    Blob, Call, CheckReport, Checker, History, KeyValue, OpId, Operation, Rule, Sequence, Time,
+    UNRECORDED, Unknown,
 };
 use detsim_spec::describe;
 use detsim_spec::outcomes::DeletableKeys;
+use detsim_spec::watches::responses;
 
-use self::changes::Changes;
-use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::Served;
@@ -34,18 +33,21 @@ type Wrong = (Rule, String, i64);
 /// What is known of one application that serves the API.
 struct Server<'a> {
     history: &'a History,
-    changes: Changes<'a>,
+    store: &'a Served<'a>,
+    timeline: Timeline,
+    /// The timeline of its cluster, if it is a proxy and that is known.
+    cluster: Option<&'a Timeline>,
     /// The revisions that it has acknowledged, and those of the cluster if it is a proxy.
     acknowledged: [HighestRevisions<'a>; 2],
     /// The keys that may be gone without a known change; `None` if any may be.
     deletable: Option<DeletableKeys<'a>>,
 }
 
-/// Checks one program. `timeline` is that of its cluster, if it is a proxy and that is known.
+/// Checks one program. `cluster` is the timeline of its cluster, if it is a proxy and that is known.
 pub(in crate::check) fn check(
     history: &History,
     store: &Served<'_>,
-    timeline: Option<&Timeline>,
+    cluster: Option<&Timeline>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::App);
     let name = describe::member(history, store.host);
@@ -53,11 +55,8 @@ pub(in crate::check) fn check(
         let what = format!("what {name} answered after its cluster's data was replaced");
         report.unknown(Unknown::ReplacedUpstream, what);
     }
-    let calls = store.operations();
-    let timeline = timeline.filter(|timeline| timeline.basis != Basis::Log);
-    let upstream = timeline.map(|timeline| Upstream::of(history, timeline, store));
-    let basis = if upstream.is_some() { "the cluster's history" } else { "each other" };
-    if store.cluster.is_some() && upstream.is_none() {
+    let cluster = cluster.filter(|timeline| timeline.basis != Basis::Log);
+    if store.cluster.is_some() && cluster.is_none() {
         let what = format!("whether {name} agrees with the cluster: no linearization is known");
         report.not_checked(what);
     }
@@ -65,21 +64,59 @@ pub(in crate::check) fn check(
     let of_cluster = history.operations.iter().filter(|operation| {
         store.cluster.is_some_and(|cluster| cluster == 0 || store.began <= operation.invoked)
     });
-    let mut server = Server {
+    let server = Server {
         history,
-        changes: Changes::new(upstream),
-        acknowledged: [highest(calls.iter().copied()), highest(of_cluster)],
+        store,
+        timeline: order::timeline(history, store, cluster),
+        cluster,
+        acknowledged: [highest(store.operations()), highest(of_cluster)],
         deletable: (store.cluster.is_none() && !is_unread).then(|| DeletableKeys::of(&store.calls)),
     };
-    let (answers, events) = server.check(&store.calls, &calls, &mut report);
+    let responses = responses(&store.calls);
+    let mut answers = 0;
+    let mut events = 0;
+    for call in store.operations() {
+        let wrong = match (&call.call, call.reply(), responses.get(&call.id)) {
+            (Call::Watch(watch), _, Some(responses)) => {
+                events += responses.iter().flat_map(|it| &it.message.events).count();
+                watches::check(&server, call, watch, responses, &mut report)
+            }
+            (
+                Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_),
+                Some(reply),
+                _,
+            ) => {
+                answers += 1;
+                answers::check(&server, call, reply).err().map(|wrong| (call.completed, wrong))
+            }
+            _ => None,
+        };
+        if let Some((at, wrong)) = wrong {
+            server.report(call, at, wrong, &mut report);
+        }
+    }
+    let basis = if cluster.is_some() { "the cluster's history" } else { "each other" };
     let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
     report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
-    let rules = [Rule::Reliable, Rule::WrongEvent];
+    let rules = [
+        Rule::Resumable,
+        Rule::Ordered,
+        Rule::Bookmarkable,
+        Rule::Reliable,
+        Rule::Unique,
+        Rule::Atomic,
+        Rule::WrongEvent,
+        Rule::Filter,
+    ];
     report.checked(&rules, events, &format!("events of {name}, against {basis}"));
     report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
-    report.not_checked(format!(
-        "what {name} answered other than keys, values and revisions, such as leases and errors"
-    ));
+    report.not_checked(format!("the errors of {name}, and its answers that are not about keys"));
+    if !server.is_complete(i64::MAX) {
+        report.not_checked(format!(
+            "the versions, create revisions, leases, counts and order of the keys that {name} \
+             returned: not all of its writes are known"
+        ));
+    }
     report.finish()
 }
 
@@ -89,44 +126,26 @@ fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisi
     HighestRevisions::of(revisions.collect())
 }
 
-impl<'a> Server<'a> {
-    /// Checks its calls, and returns the numbers of answers and of events.
-    fn check(
-        &mut self,
-        all: &'a History,
-        calls: &[&'a Operation],
-        report: &mut Report,
-    ) -> (usize, usize) {
-        let is_of_keys = |call: &Call| {
-            matches!(call, Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_))
-        };
-        let of_keys = calls.iter().filter(|it| is_of_keys(&it.call));
-        let answered: Vec<_> = of_keys.filter_map(|it| Some((*it, it.reply()?))).collect();
-        let watches = watches::of(all, calls);
-        // All changes are collected first: one may be shown long after the answer that missed it.
-        let mut found = BTreeMap::new();
-        for &(call, reply) in &answered {
-            if let Err(wrong) = answers::learn(&mut self.changes, call, reply) {
-                found.insert(call.id, (call.completed, wrong));
-            }
-        }
-        for watch in &watches {
-            found.extend(watch.learn(&mut self.changes).err().map(|it| (watch.call.id, it)));
-        }
-        for &(call, reply) in &answered {
-            if let Err(wrong) = answers::check(self, call, reply) {
-                found.entry(call.id).or_insert((call.completed, wrong));
-            }
-        }
-        for watch in &watches {
-            if let Err(wrong) = watch.check(self, report) {
-                found.entry(watch.call.id).or_insert(wrong);
-            }
-        }
-        for (op, (at, wrong)) in found {
-            self.report(&all.operations[op.0 as usize], calls, at, wrong, report);
-        }
-        (answered.len(), watches.iter().map(|it| it.events().count()).sum())
+/// A pair without the fields that depend on the earlier changes of its key.
+fn masked(kv: &KeyValue, is_delete: bool) -> KeyValue {
+    KeyValue {
+        value: if is_delete { Blob::default() } else { kv.value.clone() },
+        create_revision: UNRECORDED,
+        version: UNRECORDED,
+        lease: UNRECORDED,
+        ..kv.clone()
+    }
+}
+
+impl Server<'_> {
+    /// Whether all changes up to a revision are known.
+    fn is_complete(&self, revision: i64) -> bool {
+        self.cluster.is_some_and(|cluster| cluster.is_certain_at(revision))
+    }
+
+    /// The fields of a pair that the model can predict.
+    fn comparable(&self, kv: &KeyValue, is_delete: bool) -> KeyValue {
+        if self.is_complete(kv.mod_revision) { kv.clone() } else { masked(kv, is_delete) }
     }
 
     /// The highest revision that was acknowledged before a call began.
@@ -137,15 +156,8 @@ impl<'a> Server<'a> {
         before.filter_map(|(all, call)| Some(all.before(call)?.0)).max().unwrap_or(0)
     }
 
-    /// Reports a wrong answer to one of its `calls`, with the write that this contradicts.
-    fn report(
-        &self,
-        call: &Operation,
-        calls: &[&Operation],
-        at: Time,
-        wrong: Wrong,
-        report: &mut Report,
-    ) {
+    /// Reports a wrong answer, with the write that this contradicts.
+    fn report(&self, call: &Operation, at: Time, wrong: Wrong, report: &mut Report) {
         let (rule, fact, revision) = wrong;
         let History { operations, members, .. } = self.history;
         // In the record, these calls follow the cluster's operations.
@@ -158,13 +170,13 @@ impl<'a> Server<'a> {
                 && write.invoked < at
                 && write.reply().is_some_and(|it| it.header.revision == revision)
         };
-        let own = calls.iter().copied().filter(|it| it.id != call.id).find(is_cause).map(numbered);
-        let forwarded = || {
-            operations.iter().find(is_cause).filter(|_| self.changes.upstream.is_some()).cloned()
-        };
+        let own =
+            self.store.operations().filter(|it| it.id != call.id).find(is_cause).map(numbered);
+        let forwarded =
+            || operations.iter().find(is_cause).filter(|_| self.cluster.is_some()).cloned();
         let cause = own.or_else(forwarded);
         let mut starts = self.history.facts().processes.starts(call.member);
-        let has_forgotten = self.changes.upstream.is_none()
+        let has_forgotten = self.cluster.is_none()
             && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
             && cause
                 .as_ref()
@@ -172,7 +184,7 @@ impl<'a> Server<'a> {
         let call = numbered(call);
         let caller = self.history.app_name(&self.history.apps[call.client.0 as usize]);
         let text = format!(
-            "{} of {caller} to {} {fact}",
+            "{} of {caller} to {}: {fact}",
             describe::operation(&call),
             members[call.member.0].0
         );

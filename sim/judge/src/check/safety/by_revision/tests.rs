@@ -2,7 +2,7 @@
 
 use detsim_record::{
     App, Blob, Body, ClientId, Compare, Event, MemberIndex, MemberName, Operator, Outcome, Put,
-    Range, Target, Txn, TxnOp, TxnReply, Watch, WatchMessage,
+    Range, RangeReply, Target, Txn, TxnOp, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;
@@ -55,7 +55,7 @@ fn of_both(more: impl Fn(&mut Script)) -> [String; 2] {
 }
 
 fn read(key: &str, pair: Option<(&str, i64)>, revision: i64) -> [String; 2] {
-    of_both(|it| _ = it.get(50, 55, key, pair.map(|it| kv(key, it.0, 2, it.1, 0)), revision))
+    of_both(|it| _ = it.get(50, 55, key, pair.map(|it| kv(key, it.0, 2, it.1, it.1 - 1)), revision))
 }
 
 #[test]
@@ -84,6 +84,59 @@ fn only_a_proxy_must_agree_with_the_cluster() {
     assert_eq!(read("other", None, 4), ["", "stale-read"]);
     assert_eq!(read("own", Some(("1", 5)), 5), ["", "wrong-reply"]);
     assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "4", 6)), ["", "lost-write"]);
+}
+
+#[test]
+fn every_field_of_a_proxys_answer_is_compared_with_the_model() {
+    let edits: [fn(&mut RangeReply); 6] = [
+        |reply| reply.kvs[0].version += 1,
+        |reply| reply.kvs[0].create_revision += 1,
+        |reply| reply.kvs[0].lease = 7,
+        |reply| reply.kvs.reverse(),
+        |reply| reply.count += 1,
+        |reply| reply.more = true,
+    ];
+    let listed = |edit: fn(&mut RangeReply)| {
+        of_both(|served| {
+            let range =
+                Range { key: Blob::text("a"), range_end: Blob::text("z"), ..Range::default() };
+            let kvs = vec![kv("k", "3", 2, 4, 3), kv("other", "1", 5, 5, 1)];
+            let mut reply = RangeReply { kvs, count: 2, more: false };
+            edit(&mut reply);
+            served.ok(50, 55, Call::Range(range), 5, Body::Range(reply));
+        })
+    };
+    assert_eq!(listed(|_| {}), ["", ""]);
+    for edit in edits {
+        assert_eq!(listed(edit), ["", "wrong-reply"]);
+    }
+}
+
+#[test]
+fn a_store_may_delete_keys_that_no_client_has_seen_and_in_any_order() {
+    let watched = |second: &[&str]| {
+        found(false, |served| {
+            for keys in [&["y", "x"], second] {
+                let watch =
+                    Watch { key: Blob::text("x"), range_end: Blob::text("z"), ..Watch::default() };
+                let op = served.invoke(50, Call::Watch(watch));
+                served.watched(
+                    op,
+                    51,
+                    WatchMessage { revision: 4, created: true, ..Default::default() },
+                );
+                let deleted = |key: &&str| Event {
+                    is_delete: true,
+                    kv: kv(key, "old", 1, 5, 0),
+                    prev_kv: None,
+                };
+                let events = keys.iter().map(deleted).collect();
+                served.watched(op, 52, WatchMessage { revision: 5, events, ..Default::default() });
+            }
+        })
+    };
+    assert_eq!(watched(&["y", "x"]), [""; 0]);
+    assert_eq!(watched(&["y"]), ["atomic"]);
 }
 
 #[test]
@@ -143,7 +196,7 @@ fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
                 WatchMessage { revision: 1, created: true, ..Default::default() },
             );
             for &revision in revisions {
-                let kv = kv("k", &(revision - 1).to_string(), 2, revision, 0);
+                let kv = kv("k", &(revision - 1).to_string(), 2, revision, revision - 1);
                 let events = vec![Event { is_delete: false, kv, prev_kv: None }];
                 served.watched(op, 50, WatchMessage { revision, events, ..Default::default() });
             }
@@ -153,8 +206,9 @@ fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
     assert_eq!(watched(&[2, 3, 4], 60), ["", ""]);
     assert_eq!(watched(&[2, 3], 1), ["", ""]);
     assert_eq!(watched(&[2, 3], 60), ["undelivered"; 2]);
-    for wrong in [&[3, 4][..], &[2, 4], &[2, 4, 3]] {
+    assert_eq!(watched(&[3, 4], 1), ["resumable"; 2]);
+    for wrong in [&[2, 4][..], &[2, 4, 3]] {
         assert_eq!(watched(wrong, 1), ["reliable"; 2], "{wrong:?}");
     }
-    assert_eq!(watched(&[2, 3, 3, 4], 1), ["wrong-event"; 2]);
+    assert_eq!(watched(&[2, 3, 3, 4], 1), ["unique"; 2]);
 }

@@ -1,113 +1,58 @@
-//! Checks that a server's watches deliver every known change once, in order, and in the end.
+//! Holds the watches on a program to the guarantees that those on a member have.
 
-use std::collections::BTreeSet;
+use detsim_record::{Checker, History, MemberIndex, Operation, Rule, Time, Watch, Watched};
 
-use detsim_record::{
-    Blob, Call, Event, History, MemberIndex, Operation, Rule, Time, Watch, Watched,
-};
-use detsim_spec::model::Span;
-use detsim_spec::watches::{delivered_up_to, responses};
-
-use super::changes::{Change, Changes};
 use super::{Server, Wrong};
 use crate::check::report::Report;
+use crate::check::safety::watch::WatchState;
 
-/// A watch with its messages.
-pub(super) struct Received<'a> {
-    pub call: &'a Operation,
-    watch: &'a Watch,
-    messages: Vec<&'a Watched>,
-}
-
-/// The watches among some calls.
-pub(super) fn of<'a>(all: &'a History, calls: &[&'a Operation]) -> Vec<Received<'a>> {
-    let mut messages = responses(all);
-    let watches = calls.iter().filter_map(|call| match &call.call {
-        Call::Watch(watch) => Some(Received { call, watch, messages: messages.remove(&call.id)? }),
-        _ => None,
-    });
-    watches.collect()
-}
-
-impl<'a> Received<'a> {
-    pub fn events(&self) -> impl Iterator<Item = (Time, &'a Event)> {
-        self.messages.iter().flat_map(|it| it.message.events.iter().map(|event| (it.at, event)))
+/// Checks one watch, which has at least one response. Returns its first violation, with the time.
+pub(super) fn check(
+    server: &Server<'_>,
+    call: &Operation,
+    watch: &Watch,
+    responses: &[&Watched],
+    report: &mut Report,
+) -> Option<(Time, Wrong)> {
+    let created = responses[0].message.revision;
+    let mut watch = watch.clone();
+    // A proxy that joins it to another watch need not say where it begins.
+    if watch.start_revision == 0 && created == 0 {
+        watch.start_revision = responses.iter().find_map(|Watched { message, .. }| {
+            let first = message.events.first().map(|event| event.kv.mod_revision);
+            first.or(message.progress.then_some(message.revision + 1))
+        })?;
     }
-
-    /// Adds the changes that its events show.
-    pub fn learn(&self, changes: &mut Changes<'a>) -> Result<(), (Time, Wrong)> {
-        self.events().try_for_each(|(at, Event { is_delete, kv, .. })| {
-            let learned =
-                changes.learn(&kv.key, kv.mod_revision, Change::of(*is_delete, &kv.value));
-            learned.map_err(|text| (at, (Rule::WrongEvent, text, kv.mod_revision)))
-        })
-    }
-
-    pub fn check(&self, server: &Server<'_>, report: &mut Report) -> Result<(), (Time, Wrong)> {
-        let mut owed = self.owed(&server.changes);
-        for Watched { at, message, .. } in &self.messages {
-            let wrong = |rule, text, revision| Err((*at, (rule, text, revision)));
-            let missed = |owed: &BTreeSet<(i64, &Blob)>, up_to| match owed.first() {
-                Some((revision, key)) if *revision <= up_to => {
-                    let text = format!("skips the change of {key:?} at revision {revision}");
-                    wrong(Rule::Reliable, text, *revision)
-                }
-                _ => Ok(()),
-            };
-            for Event { kv, .. } in &message.events {
-                missed(&owed, kv.mod_revision - 1)?;
-                if !owed.remove(&(kv.mod_revision, &kv.key)) {
-                    return wrong(
-                        Rule::WrongEvent,
-                        format!(
-                            "delivers the change of {:?} at revision {} twice, or unasked",
-                            kv.key, kv.mod_revision
-                        ),
-                        kv.mod_revision,
-                    );
-                }
-            }
-            // Such a notification may be meant for the older watches of the stream.
-            if !message.progress || message.revision > self.messages[0].message.revision {
-                missed(&owed, delivered_up_to(message).unwrap_or(0))?;
-            }
+    let mut state = WatchState::new(server.history, call, &watch, Some(&server.timeline));
+    // An early progress notification may be meant for the older watches of the stream.
+    for &response in
+        responses.iter().filter(|it| !it.message.progress || it.message.revision > created)
+    {
+        let mut response = response.clone();
+        for event in &mut response.message.events {
+            event.kv = server.comparable(&event.kv, event.is_delete);
         }
-        let Some((until, due)) = self.due(server) else { return Ok(()) };
-        report.count(&[Rule::Undelivered], 1);
-        owed.first().filter(|(revision, _)| *revision <= due).map_or(Ok(()), |(revision, key)| {
-            let text = format!("never delivers the change of {key:?} at revision {revision}");
-            Err((until, (Rule::Undelivered, text, *revision)))
-        })
+        state.receive(&response);
+    }
+    let mut violations = state.violations.iter();
+    if let Some((at, wrong)) =
+        violations.find(|(_, wrong)| Checker::App.rules().any(|rule| rule == wrong.rule))
+    {
+        return Some((*at, (wrong.rule, wrong.text.clone(), state.missed.unwrap_or(0))));
     }
 
-    /// The known changes that it must deliver.
-    fn owed<'c>(&self, changes: &'c Changes<'_>) -> BTreeSet<(i64, &'c Blob)> {
-        let Watch { key, range_end, start_revision, no_put, no_delete, .. } = self.watch;
-        let first_event = self.events().next().map_or(i64::MAX, |(_, it)| it.kv.mod_revision);
-        let first = match (*start_revision, self.messages[0].message.revision) {
-            // A proxy that joins it to another watch need not say where it begins.
-            (0, 0) => first_event,
-            (0, created) => first_event.min(created.saturating_add(1)),
-            (start, _) => start,
-        };
-        let is_wanted =
-            |change: &Change<'_>| !if *change == Change::Delete { no_delete } else { no_put };
-        let all = changes.within(Span::new(key, range_end)).flat_map(|(key, of_key)| {
-            of_key.range(first..).filter(|it| is_wanted(it.1)).map(move |(at, _)| (*at, key))
-        });
-        all.collect()
+    let until = server.history.ended.min(call.completed);
+    let healed = undisturbed_since(server.history, call.member, until)?;
+    let since = until.before(server.history.recovery_within(until));
+    // A proxy that backs off exponentially may wait as long again as the faults have lasted.
+    let reconnected = healed.after(healed.since(Time::ZERO));
+    if since < reconnected.max(responses[0].at) {
+        return None;
     }
-
-    /// If it stayed open long after the last fault: until when, and the revision that was due then.
-    fn due(&self, server: &Server<'_>) -> Option<(Time, i64)> {
-        let until = server.history.ended.min(self.call.completed);
-        let healed = undisturbed_since(server.history, self.call.member, until)?;
-        let since = until.before(server.history.recovery_within(until));
-        // A proxy that backs off exponentially may wait as long again as the faults have lasted.
-        let reconnected = healed.after(healed.since(Time::ZERO));
-        let is_due = reconnected.max(self.messages[0].at) <= since;
-        is_due.then(|| (until, server.floor(&Operation { invoked: since, ..self.call.clone() })))
-    }
+    report.count(&[Rule::Undelivered], 1);
+    let owed =
+        state.first_undelivered(server.floor(&Operation { invoked: since, ..call.clone() }))?;
+    Some((until, (Rule::Undelivered, format!("it never received {owed}"), owed.kv.mod_revision)))
 }
 
 /// Since when there has been no fault, and all that a server may depend on has run: every member,

@@ -17,6 +17,8 @@ pub(in crate::check) enum Basis {
     Search,
     /// The raft log, although replies contradict it.
     Log,
+    /// The revisions that answers name. The order of the changes within one revision is unknown.
+    Revisions,
 }
 
 impl Basis {
@@ -26,6 +28,7 @@ impl Basis {
             Basis::Witness => "the verified raft log",
             Basis::Search => "a linearization found by search",
             Basis::Log => "the raft log, although some replies contradict that log",
+            Basis::Revisions => "the revisions in the answers",
         }
     }
 }

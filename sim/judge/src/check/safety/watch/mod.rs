@@ -10,7 +10,6 @@ mod silence;
 mod state;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use detsim_record::words::counted;
 use detsim_record::{Call, CheckReport, History, Internals, Operation, Rule, Unknown, Watch};
@@ -19,12 +18,12 @@ use detsim_spec::watches::responses;
 
 use self::require_leader::Leaders;
 use self::silence::Silences;
-use self::state::WatchState;
+pub(in crate::check) use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::liveness::{self, Unmet, excuse, slow_reader};
-use crate::check::report::Report;
+use crate::check::report::{Report, Violation};
 
 /// Checks every watch.
 pub(in crate::check) fn check(
@@ -46,7 +45,7 @@ pub(in crate::check) fn check(
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
     for &(operation, watch) in &watches {
         let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
-        let mut state = WatchState::new(history, operation, watch, timeline, &mut report);
+        let mut state = WatchState::new(history, operation, watch, timeline);
         let mut silences = Silences::new(operation, watch, health);
         for watched in received {
             silences.note(&state, Some(watched));
@@ -56,6 +55,11 @@ pub(in crate::check) fn check(
         events += state.events();
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);
         is_event_owed |= state.first_undelivered(health.acknowledged().by(end)).is_some();
+        for (at, wrong) in state.violations {
+            let mut violation = Violation::of(operation, wrong);
+            violation.evidence.at = at;
+            report.violation(violation);
+        }
         let reports = received.iter().filter(|it| it.message.progress).count();
         report.count(&[Rule::Bookmarkable, Rule::OvertakenProgress], reports);
         // An application reads at its own pace.

@@ -28,7 +28,7 @@ impl<'a> Silences<'a> {
     }
 
     /// Notes the next response, or for `None` the end of the watch. `state` is that before it.
-    pub fn note(&mut self, state: &WatchState<'_, '_>, next: Option<&Watched>) {
+    pub fn note(&mut self, state: &WatchState<'_>, next: Option<&Watched>) {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
         let silence = health.bounds.silence();

@@ -11,7 +11,7 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 /// `cancel_reason` of a watch from a negative revision.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-impl WatchState<'_, '_> {
+impl WatchState<'_> {
     /// Checks that a cancellation is justified.
     pub(super) fn cancel(&mut self, message: &WatchMessage) {
         self.stage = WatchPhase::Cancelled;
@@ -33,7 +33,7 @@ impl WatchState<'_, '_> {
         if !fits {
             let text =
                 format!("it was cancelled without a valid reason: {}", words::message(message));
-            self.violate(Rule::CancelReason, &text);
+            self.violate(Rule::CancelReason, text);
         }
     }
 
@@ -54,13 +54,13 @@ impl WatchState<'_, '_> {
                  {} on",
                 self.next
             );
-            self.violate(Rule::CancelReason, &text);
+            self.violate(Rule::CancelReason, text);
         }
         let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
         if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > self.now)) {
             let text =
                 format!("it was cancelled for compaction up to {compacted}, which never happened");
-            self.violate(Rule::CancelReason, &text);
+            self.violate(Rule::CancelReason, text);
         }
     }
 }

@@ -8,13 +8,11 @@ use detsim_record::{
     Blob, Event, History, KeyValue, Operation, Rule, Time, UNRECORDED, Watch, WatchMessage,
     Watched, words,
 };
-use detsim_spec::answers::{has_gaps, is_consistent_with};
+use detsim_spec::answers::{Disagreement, has_gaps, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::model::{Change, Span};
 
-use super::words::{describe_change, describe_event};
-use crate::check::report::{Evidence, Report};
-use crate::check::safety::linearizability::Timeline;
+use crate::check::safety::linearizability::{Basis, Timeline};
 
 /// The lifecycle stage of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,12 +28,15 @@ enum WatchPhase {
 }
 
 /// What one watch has received, and must receive next.
-pub(super) struct WatchState<'a, 'r> {
+pub(in crate::check) struct WatchState<'a> {
     history: &'a History,
     operation: &'a Operation,
     watch: &'a Watch,
     timeline: Option<&'a Timeline>,
-    report: &'r mut Report,
+    /// The guarantees that its responses have violated, with their times.
+    pub violations: Vec<(Time, Disagreement)>,
+    /// The revision of the first change that it has skipped.
+    pub missed: Option<i64>,
     /// When the response arrived that is being checked.
     now: Time,
     stage: WatchPhase,
@@ -107,27 +108,31 @@ fn malformation(message: &WatchMessage) -> Option<&'static str> {
     (message.fragment && message.events.is_empty()).then_some("a fragment without events")
 }
 
+fn describe_event(event: &Event) -> String {
+    describe::change(&event.kv, event.is_delete)
+}
+
 /// Whether the change matches the watch's range and filters.
 fn concerns(watch: &Watch, change: &Change) -> bool {
     Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
         && !(if change.is_delete { watch.no_delete } else { watch.no_put })
 }
 
-impl<'a, 'r> WatchState<'a, 'r> {
+impl<'a> WatchState<'a> {
     /// A watch that has received nothing yet.
     pub fn new(
         history: &'a History,
         operation: &'a Operation,
         watch: &'a Watch,
         timeline: Option<&'a Timeline>,
-        report: &'r mut Report,
-    ) -> WatchState<'a, 'r> {
+    ) -> WatchState<'a> {
         WatchState {
             history,
             operation,
             watch,
             timeline,
-            report,
+            violations: Vec::new(),
+            missed: None,
             now: operation.invoked,
             stage: WatchPhase::Requested,
             created: 0,
@@ -179,7 +184,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
                 let text =
                     format!("after its cancellation it received \"{}\"", words::message(message));
-                self.violate(Rule::AfterCancel, &text);
+                self.violate(Rule::AfterCancel, text);
                 return;
             }
         }
@@ -207,15 +212,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if let Some(what) = malformation(message).filter(|_| !has_imported_watches(self.history)) {
             self.violate(
                 Rule::CancelReason,
-                &format!("it received {}, {what}", words::message(message)),
+                format!("it received {}, {what}", words::message(message)),
             );
         }
     }
 
-    fn violate(&mut self, rule: Rule, fact: &str) {
-        let evidence = Evidence { at: self.now, ..Evidence::of(&[self.operation]) };
-        let text = format!("{}: {fact}", describe::operation(self.operation));
-        self.report.find(rule, evidence, text);
+    fn violate(&mut self, rule: Rule, fact: impl Into<String>) {
+        self.violations.push((self.now, Disagreement { rule, text: fact.into() }));
     }
 
     fn create(&mut self, message: &WatchMessage) {
@@ -256,7 +259,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             if message.revision != 0 || !message.events.is_empty() {
                 let text =
                     format!("its compaction response is malformed: {}", words::message(message));
-                self.violate(Rule::CancelReason, &text);
+                self.violate(Rule::CancelReason, text);
             }
             return;
         }
@@ -264,7 +267,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if newest_event.is_some_and(|newest| newest > message.revision) {
             let text =
                 format!("a header's revision is below an event's: {}", words::message(message));
-            self.violate(Rule::WatchHeader, &text);
+            self.violate(Rule::WatchHeader, text);
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
         // has the last revision that it covers, and the others have the store's.
@@ -274,7 +277,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);
-            self.violate(Rule::WatchHeader, &text);
+            self.violate(Rule::WatchHeader, text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
         if is_batch {
@@ -289,7 +292,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                     "a header says revision {}, which cannot have existed then",
                     message.revision
                 );
-                self.violate(Rule::WatchHeader, &text);
+                self.violate(Rule::WatchHeader, text);
             }
         }
     }
@@ -305,7 +308,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 "which its filter excludes"
             };
             let text = format!("it received {}, {why}", describe_event(event));
-            self.violate(Rule::Filter, &text);
+            self.violate(Rule::Filter, text);
             return;
         }
         self.begins_earlier(revision);
@@ -348,7 +351,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         };
         self.has_diverged = true;
         let text = format!("it received {} {instead}", describe_event(event));
-        self.violate(rule, &text);
+        self.violate(rule, text);
     }
 
     /// Checks that an event's fields are consistent.
@@ -366,13 +369,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if !fits {
             self.violate(
                 Rule::IsCreate,
-                &format!("it received an impossible event: {}", describe_event(event)),
+                format!("it received an impossible event: {}", describe_event(event)),
             );
         }
         if event.prev_kv.is_some() && !self.watch.prev_kv {
             let text =
                 format!("{} has a previous value that was not requested", describe_event(event));
-            self.violate(Rule::PrevKv, &text);
+            self.violate(Rule::PrevKv, text);
         }
     }
 
@@ -395,8 +398,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 skipped.kv.key,
                 skipped.kv.mod_revision
             );
+            self.missed.get_or_insert(skipped.kv.mod_revision);
             let rule = if self.events == 1 { Rule::Resumable } else { Rule::Reliable };
-            self.violate(rule, &text);
+            self.violate(rule, text);
         }
         if revision > self.next {
             self.next = revision;
@@ -407,7 +411,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             .changes_at(revision)
             .iter()
             .filter(|change| concerns(self.watch, change));
-        let expected = owed.nth(self.delivered_of_next);
+        let expected = match timeline.basis {
+            Basis::Revisions => owed.find(|change| change.kv.key == event.kv.key),
+            _ => owed.nth(self.delivered_of_next),
+        };
         self.delivered_of_next += 1;
         let is_same = |change: &Change| {
             change.is_delete == event.is_delete && is_consistent_with(&change.kv, &event.kv)
@@ -417,7 +424,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if !expected.is_some_and(is_like) {
             self.has_diverged = true;
             let all = timeline.model.changes_at(revision);
-            let instead = expected.map_or_else(|| "nothing".to_owned(), describe_change);
+            let instead = expected.map_or_else(|| "nothing".to_owned(), Change::to_string);
             let (rule, text) = match all.iter().any(is_same) {
                 true => (
                     Rule::Ordered,
@@ -428,13 +435,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
                     format!("it received {} instead of {instead}", describe_event(event)),
                 ),
             };
-            self.violate(rule, &text);
+            self.violate(rule, text);
         }
         if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > self.now)
             && !self.has_diverged
         {
             let text = format!("it received {} before that write happened", describe_event(event));
-            self.violate(Rule::WrongEvent, &text);
+            self.violate(Rule::WrongEvent, text);
         }
         self.previous(event, timeline);
     }
@@ -481,7 +488,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 show(event.prev_kv.as_ref()),
                 show(before)
             );
-            self.violate(Rule::PrevKv, &text);
+            self.violate(Rule::PrevKv, text);
         }
     }
 
@@ -492,13 +499,15 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.fragment || self.has_diverged || self.timeline.is_none() {
             return;
         }
-        if let Some(left) = self.owed_before(revision + 1) {
+        if self.owed_before(revision + 1).is_some() {
             self.has_diverged = true;
+            self.missed.get_or_insert(revision);
+            let keys = Vec::from_iter(self.of_last.iter().map(|(key, _)| key));
             let text = format!(
-                "a response ended in the middle of revision {revision}, without {:?}",
-                left.kv.key
+                "a response ended in the middle of revision {revision}, with only the changes of {}",
+                words::cut(&format!("{keys:?}"), 70)
             );
-            self.violate(Rule::Atomic, &text);
+            self.violate(Rule::Atomic, text);
         }
     }
 
@@ -510,7 +519,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
         if self.last.is_some_and(|(last, _)| reported < last) {
             let text = format!("a progress notification at {reported} followed a later event");
-            self.violate(Rule::Bookmarkable, &text);
+            self.violate(Rule::Bookmarkable, text);
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
@@ -520,7 +529,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                  {}",
                 self.first
             );
-            self.violate(Rule::Bookmarkable, &text);
+            self.violate(Rule::Bookmarkable, text);
         }
         if !self.has_diverged
             && let Some(missing) = self.owed_before(reported + 1)
@@ -532,10 +541,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             );
             if may_be_overtaken && self.last.is_none() {
                 // The events may still follow, and are checked as if it had not come.
-                return self.violate(Rule::OvertakenProgress, &text);
+                return self.violate(Rule::OvertakenProgress, text);
             }
             self.has_diverged = true;
-            self.violate(Rule::Bookmarkable, &text);
+            self.violate(Rule::Bookmarkable, text);
         }
         self.progress = self.progress.max(reported);
         if reported >= self.next {

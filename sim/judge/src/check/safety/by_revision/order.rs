@@ -1,0 +1,142 @@
+//! Builds the timeline of a program's store from the revisions that its answers name.
+//!
+//! Nothing is checked here. The first claim about a key and a revision counts, and the checks then
+//! find each answer that contradicts it.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
+use detsim_record::{Blob, Call, Event, History, Imported, KeyValue, Operation, Reply};
+use detsim_spec::model::{Change, Model};
+use detsim_spec::requests::{Step, puts, taken};
+
+use super::masked;
+use crate::check::safety::linearizability::{Basis, Timeline};
+use crate::check::stores::Served;
+
+/// How many of a proxy's first calls decide what its namespace is.
+const NAMESPACE_CALLS: usize = 100;
+
+/// The known changes of a store. For a proxy, `cluster` decides each revision that it is sure of.
+pub(super) fn timeline(
+    history: &History,
+    store: &Served<'_>,
+    cluster: Option<&Timeline>,
+) -> Timeline {
+    let mut changes = BTreeMap::new();
+    let mut add = |kv: KeyValue, is_delete| {
+        let place = (kv.mod_revision, kv.key.clone());
+        changes.entry(place).or_insert(Event { is_delete, kv, prev_kv: None });
+    };
+    if let Some(cluster) = cluster {
+        let namespace = namespace(history, store);
+        // A transaction may change a key twice, and then the last change remains.
+        for Change { kv, is_delete } in cluster.model.changes().iter().rev() {
+            if let Some(key) = kv.key.0.strip_prefix(namespace)
+                && !cluster.is_uncertain(kv.mod_revision)
+            {
+                add(KeyValue { key: Blob(key.into()), ..kv.clone() }, *is_delete);
+            }
+        }
+    }
+    let answered = store.operations().filter_map(|call| Some(claims(call, call.reply()?)));
+    let mut claims = Vec::from_iter(answered.flatten());
+    let responses = store.calls.watched.iter();
+    for response in
+        responses.filter(|it| store.calls.operations[it.op.0 as usize].member == store.host)
+    {
+        claims.extend(response.message.events.iter().map(|event| Claim {
+            kv: event.kv.clone(),
+            is_delete: event.is_delete,
+            lacks_value: false,
+        }));
+    }
+    claims.sort_by_key(|claim| claim.lacks_value);
+    for Claim { kv, is_delete, .. } in claims {
+        // kine gives no revision for the key in which Kubernetes notes its compactions.
+        if cluster.map_or(kv.mod_revision > 0, |cluster| cluster.is_uncertain(kv.mod_revision)) {
+            add(masked(&kv, is_delete), is_delete);
+        }
+    }
+    let mut model = Model::new(&history.settings);
+    let changes = Vec::from_iter(changes.into_values()).into();
+    // Writers that no client has seen may have reached any revision.
+    model.import(&Imported { revision: i64::MAX, changes, ..Imported::default() });
+    Timeline::new(model, Basis::Revisions)
+}
+
+/// What an answer says that a revision has done to a key.
+pub(super) struct Claim {
+    pub kv: KeyValue,
+    pub is_delete: bool,
+    pub lacks_value: bool,
+}
+
+/// The changes that an answered request has made or shown.
+fn claims(call: &Operation, reply: &Reply) -> Vec<Claim> {
+    let mut claims = Vec::new();
+    for step in taken(&call.call, reply).steps {
+        claims.extend(written(step, reply.header.revision));
+        let (pairs, lacks_value) = step.kvs();
+        claims.extend(pairs.iter().map(|kv| Claim {
+            kv: kv.clone(),
+            is_delete: false,
+            lacks_value,
+        }));
+    }
+    claims
+}
+
+/// The change that a step has made at a revision, if the step names a single key.
+pub(super) fn written(step: Step<'_>, mod_revision: i64) -> Option<Claim> {
+    let pair = |key: &Blob, value| KeyValue {
+        key: key.clone(),
+        value,
+        mod_revision,
+        ..KeyValue::default()
+    };
+    match step {
+        Step::Put { put, .. } => Some(Claim {
+            kv: pair(&put.key, put.value.clone()),
+            is_delete: false,
+            lacks_value: put.ignore_value,
+        }),
+        Step::Delete { delete, deleted: 1.., .. } if delete.range_end.is_empty() => Some(Claim {
+            kv: pair(&delete.key, Blob::default()),
+            is_delete: true,
+            lacks_value: false,
+        }),
+        _ => None,
+    }
+}
+
+/// What a proxy puts before each key, as with `etcd grpc-proxy --namespace`. It is the prefix with
+/// which most of its first calls reached the cluster.
+fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
+    let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for (call, own) in
+        store.operations().filter_map(|it| Some((it, key(it)?))).take(NAMESPACE_CALLS)
+    {
+        let mut forwarded = history.operations.iter().filter(|forwarded| {
+            (call.invoked..=call.completed).contains(&forwarded.invoked)
+                && discriminant(&forwarded.call) == discriminant(&call.call)
+                && store.forwarder.is_some_and(|app| app.clients.contains(&forwarded.client))
+        });
+        if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(own)) {
+            *votes.entry(prefix).or_default() += 1;
+        }
+    }
+    votes.into_iter().rev().max_by_key(|(_, count)| *count).map_or(&[], |(prefix, _)| prefix)
+}
+
+/// The first key of a request.
+fn key(operation: &Operation) -> Option<&[u8]> {
+    let key = match &operation.call {
+        Call::Range(it) => &it.key,
+        Call::DeleteRange(it) => &it.key,
+        Call::Watch(it) => &it.key,
+        Call::Txn(txn) if let Some(it) = txn.compare.first() => &it.key,
+        call => &puts(call).next()?.key,
+    };
+    Some(&key.0)
+}

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use detsim::language::nearest;
-use detsim_record::current_name;
+use detsim_record::former_names;
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
@@ -62,9 +62,7 @@ impl Acknowledgements {
             let (name, reason) = line.split_once(" #").unwrap_or((&line, ""));
             // An option may be pasted with its dashes.
             let name = name.trim().trim_start_matches("--");
-            let (rule, rest) = name.split_at(name.find(' ').unwrap_or(name.len()));
-            let name = format!("{}{rest}", current_name(rule));
-            (!name.is_empty()).then(|| (number, name, reason.trim().to_owned()))
+            (!name.is_empty()).then(|| (number, name.to_owned(), reason.trim().to_owned()))
         });
         let (options, lines) = lines.partition(|(_, name, _)| {
             matches!(name.split([' ', '=']).next(), Some(ACCEPT | FAIL_ON))
@@ -100,14 +98,20 @@ impl Acknowledgements {
 
     /// The reasons, by failure.
     pub fn reasons(&self) -> BTreeMap<String, String> {
-        self.lines.iter().map(|(_, name, reason)| (name.clone(), reason.clone())).collect()
+        let mut reasons = BTreeMap::new();
+        for (_, name, reason) in &self.lines {
+            reasons.extend(current_names(name).into_iter().map(|name| (name, reason.clone())));
+        }
+        reasons
     }
 
     /// The lines that name no failure, or one that is over.
     pub fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let failures = failure_histories(nights);
         let warnings = self.lines.iter().filter_map(|(number, name, _)| {
-            let what = match failures.iter().find(|it| it.name == name).map(|it| it.state) {
+            let names = current_names(name);
+            let failure = failures.iter().find(|it| names.iter().any(|name| name == it.name));
+            let what = match failure.map(|it| it.state) {
                 Some(FailureStatus::Resolved) => {
                     "is resolved; remove the line, or it will hide the failure's return".to_owned()
                 }
@@ -131,6 +135,14 @@ impl Acknowledgements {
     }
 }
 
+/// The names that a failure has today. Its rule may have been renamed, or split into several.
+fn current_names(failure: &str) -> Vec<String> {
+    let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
+    let successors = former_names().filter(|(former, _)| *former == rule);
+    let names = Vec::from_iter(successors.map(|(_, now)| format!("{now}{rest}")));
+    if names.is_empty() { vec![failure.to_owned()] } else { names }
+}
+
 #[cfg(test)]
 mod tests {
     use detsim_results::nights::failure_name;
@@ -141,6 +153,11 @@ mod tests {
     fn a_former_name_of_a_rule_acknowledges_the_rule_that_has_replaced_it() {
         let known = Acknowledgements::parse(Path::new(USUAL), "log/stale-read in x # ours");
         assert_eq!(known.reasons()["linearizability/stale-read in x"], "ours");
+        let split = Acknowledgements::parse(Path::new(USUAL), "app/write-not-kept in x").reasons();
+        assert_eq!(
+            Vec::from_iter(split.keys()),
+            ["app/lost-write in x", "app/wrong-revision in x"]
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The names that checkers and rules had in earlier versions. Scenarios and files of
 //! acknowledgements may still use them.
 
-/// Each name of today, and the former names that it replaces.
+/// Names of today, and the former names that each of them replaces.
 const RENAMED: &[(&str, &str)] = &[
     ("linearizability", "anomalies set-full informers locks elections"),
     (
@@ -70,19 +70,26 @@ const RENAMED: &[(&str, &str)] = &[
     ("monitoring/calls-miscounted", "monitoring/counter-decreased"),
     ("leases/resurrected", "leases/keys-outlive-lease"),
     ("responsiveness/false-refusal", "responsiveness/needs-no-space responsiveness/not-too-large"),
-    ("app/lost-write", "app/write-not-kept"),
+    ("app/lost-write app/wrong-revision", "app/write-not-kept"),
     ("app/stale-read", "app/stale-answer"),
     ("app/wrong-reply", "app/wrong-answer"),
-    ("app/reliable", "app/wrong-events"),
+    (
+        "app/reliable app/resumable app/ordered app/bookmarkable app/unique app/atomic \
+         app/wrong-event app/filter",
+        "app/wrong-events",
+    ),
     ("app/undelivered", "app/events-withheld"),
 ];
 
-/// Each former name of a checker or of a `checker/rule`, with the name that replaces it.
+/// Each former name of a checker or of a `checker/rule`, with a name that replaces it. A rule that
+/// was split occurs once for each part.
 pub fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RENAMED.iter().flat_map(|(now, former)| former.split(' ').map(move |former| (former, *now)))
+    RENAMED.iter().flat_map(|(now, former)| {
+        former.split(' ').flat_map(|former| now.split(' ').map(move |now| (former, now)))
+    })
 }
 
-/// What a checker or a `checker/rule` is called today. Any other text is returned as it is.
+/// What a checker is called today. Any other text is returned as it is.
 pub fn current_name(name: &str) -> &str {
     former_names().find(|(former, _)| *former == name).map_or(name, |(_, now)| now)
 }

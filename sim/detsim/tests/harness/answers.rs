@@ -46,16 +46,16 @@ pub fn last(history: &mut History) -> &mut Operation {
     history.operations.iter_mut().rfind(is_own).expect("the script has one")
 }
 
-fn reply(history: &mut History) -> &mut Reply {
+pub fn reply(history: &mut History) -> &mut Reply {
     let Some(Outcome::Ok(reply)) = &mut last(history).outcome else { panic!("it has failed") };
     reply
 }
 
-fn fails(text: &str) -> impl Fn(&mut History) {
+pub fn fails(text: &str) -> impl Fn(&mut History) {
     move |history| last(history).outcome = Some(Outcome::Fail(format!("etcdserver: {text}")))
 }
 
-fn spoil_value(history: &mut History) {
+pub fn spoil_value(history: &mut History) {
     let Body::Range(range) = &mut reply(history).body else { panic!("it is no read") };
     range.kvs[0].value = Blob::text("never written");
 }

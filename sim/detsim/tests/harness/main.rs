@@ -2,6 +2,7 @@
 
 mod active_faults;
 mod answers;
+mod checkers;
 mod delays;
 mod exemptions;
 mod flags;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use detsim::run::{Registry, judge};
 use detsim_record::{
-    App, Assertion, AssertionKind, Blob, Body, Checker, Claim, MemberIndex, Outcome, ProcessExit,
-    RunRecord, Time, TimedClaim,
+    App, Assertion, AssertionKind, Blob, Body, Checker, Claim, Command, MemberIndex, Outcome,
+    ProcessExit, RunRecord, Time, TimedClaim,
 };
 
 use crate::answers::{fails, last, passing, reply, spoil_value};
@@ -27,9 +27,11 @@ fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
     match checker {
         Checker::Linearizability => ("put k a\nget k", |run| spoil_value(&mut run.history)),
         Checker::Reads => ("put k a\nget k serializable", |run| spoil_value(&mut run.history)),
-        Checker::Log => {
-            ("alarm-raise nospace n1\nalarm-list", edit!(Body::Alarms(alarms) => alarms.clear()))
-        }
+        Checker::Log => ("put k a", |run| {
+            let mut commands = run.internals.committed.iter_mut().map(|entry| &mut entry.command);
+            let version = commands.find(|it| matches!(it, Command::ClusterVersion(_)));
+            *version.expect("the leader has set it") = Command::ClusterVersion(99);
+        }),
         Checker::Watch => ("watch k as=w\nwait 1s\nput k a", |run| {
             run.history.watched[1].message.events[0].kv.value = Blob::text("b");
         }),
@@ -46,7 +48,7 @@ fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
             ("role add r\nrole list", edit!(Body::Names(names) => names.clear()))
         }
         Checker::Replicas => ("put k a", |run| run.internals.samples[0].leases.push((7, 60))),
-        Checker::Recovery => ("wait 20s\nget k", |run| {
+        Checker::Recovery => ("put k a\nwait 20s\nget k", |run| {
             last(&mut run.history).outcome = Some(Outcome::Fail("connection lost".to_owned()));
         }),
         Checker::Responsiveness => ("wait 20s\nget k\nwait 60s", |run| {
@@ -65,9 +67,13 @@ fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
             run.internals.measured.last_mut().expect("n1 was measured").without_room = 1;
         }),
         Checker::Flags => ("put k a", |run| run.internals.flags[0].max_request_bytes = 1),
-        Checker::Restores => {
-            ("put k a\nput k b\nsave b", edit!(Body::Snapshot { revision, .. } => *revision -= 1))
-        }
+        Checker::Restores => (
+            "put k a\nsave b\nkill n1\nrestore n1 wipe from=b token=other\nstart n1\nget k",
+            |run| {
+                let content = run.history.restored[0].content.as_mut().expect("it is recorded");
+                content.changes = Vec::new().into();
+            },
+        ),
         Checker::Monitoring => ("put k a\nput k b\nhttp /metrics", |run| {
             let older = reply(&mut passing("put k a\nhttp /metrics").history).clone();
             *reply(&mut run.history) = older;

@@ -33,7 +33,7 @@ causes! {
     /// Users and roles come from an imported snapshot, or too many changes of them have unknown
     /// outcomes.
     Users "unknown-users";
-    /// The members have founded several clusters, each with keys and leases of its own.
+    /// Members that count as one store have founded several clusters, each with leases of its own.
     SeveralClusters "several-clusters";
     /// A proxy answered after its cluster's data had been replaced, perhaps from its cache.
     ReplacedUpstream "replaced-upstream";

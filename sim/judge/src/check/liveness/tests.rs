@@ -3,7 +3,7 @@
 
 use detsim_record::{
     Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, MemberIndex, Outcome,
-    Watch, WatchMessage,
+    RaftState, Ready, Watch, WatchMessage,
 };
 use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
@@ -85,7 +85,11 @@ fn a_dead_connection_excuses_the_later_requests_that_break_off_with_it() {
     check(Exemption::DeadConnection, 40 * S, 40 * S + 1, |script, at| {
         let watch = Call::Watch(Watch { key: Blob::text("a"), ..Watch::default() });
         let open = script.invoke(30 * S, watch);
-        script.watched(open, 30 * S + 1, WatchMessage { created: true, ..Default::default() });
+        script.watched(
+            open,
+            30 * S + 1,
+            WatchMessage { created: true, revision: 1, ..Default::default() },
+        );
         script.history.tcp_timeouts.push((us(31 * S), MemberIndex(0)));
         script.fail(open, 40 * S, CONNECTION_LOST);
         let later = script.invoke(40 * S - 10, get("a"));
@@ -95,13 +99,24 @@ fn a_dead_connection_excuses_the_later_requests_that_break_off_with_it() {
 
 #[test]
 fn a_watch_that_is_sent_to_a_stopped_member_waits_for_the_next_attempt_to_connect() {
+    let member = MemberIndex(1);
     let is_found = |confirmed| {
         let mut script = led();
-        script.nemesis_event(10 * S, 0, &[FaultEvent::Ended(MemberIndex(0))]);
-        script.nemesis_event(20 * S, 0, &[FaultEvent::Started(MemberIndex(0))]);
-        let watch = script.invoke(19 * S, Call::Watch(Watch::default()));
-        script.watched(watch, confirmed, WatchMessage { created: true, ..Default::default() });
-        let report = check::all(&script.history, None, &Selection::of(&[Checker::Watch])).remove(0);
+        script.nemesis_event(10 * S, 1, &[FaultEvent::Ended(member)]);
+        script.nemesis_event(20 * S, 1, &[FaultEvent::Started(member)]);
+        let following =
+            RaftState { at: us(20 * S + 1), incarnation: 1, ..script.internals.raft[1] };
+        script.internals.raft.push(following);
+        script.internals.ready.push(Ready { at: following.at, member });
+        let watch = script.invoke_at(1, 19 * S, Call::Watch(Watch::default()));
+        script.watched(
+            watch,
+            confirmed,
+            WatchMessage { created: true, revision: 1, ..Default::default() },
+        );
+        let report =
+            check::all(&script.history, Some(&script.internals), &Selection::of(&[Checker::Watch]))
+                .remove(0);
         report.findings.iter().any(|finding| finding.rule == "undelivered")
     };
     assert_eq!([30 * S, 50 * S].map(is_found), [false, true]);

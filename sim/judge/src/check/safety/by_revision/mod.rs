@@ -2,7 +2,7 @@
 //!
 //! Neither a log nor a search can put its calls in order, because it has writers that its clients
 //! do not see, itself included. But every answer names its revision, and `order` builds a timeline
-//! from those. Answers and watches are then compared with that timeline's model, as a cluster's are.
+//! from those. Answers and watches are then compared with its model, as a cluster's are.
 //!
 //! For a proxy, the cluster's timeline has all changes, so each answer must be exactly the model's.
 //! Of any other program, only those changes are known that it has shown to some client. Fields that
@@ -43,7 +43,7 @@ struct Server<'a> {
     deletable: Option<DeletableKeys<'a>>,
 }
 
-/// Checks one program. `cluster` is the timeline of its cluster, if it is a proxy and that is known.
+/// Checks one program. `cluster` is the timeline of a proxy's cluster, if that is known.
 pub(in crate::check) fn check(
     history: &History,
     store: &Served<'_>,

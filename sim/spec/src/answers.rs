@@ -80,12 +80,7 @@ impl Answer {
         header.and_then(|()| self.body(call, &got.body)).err()
     }
 
-    /// Like [`Answer::disagreement`], for a reply without its header.
-    ///
-    /// # Errors
-    ///
-    /// With the first field that differs.
-    pub fn body(&self, call: &Call, got: &Body) -> Agreement {
+    fn body(&self, call: &Call, got: &Body) -> Agreement {
         let sorted = &mut self.sorted.iter();
         match (call, got, &self.body) {
             (Call::Range(range), Body::Range(got), Body::Range(usual)) => {

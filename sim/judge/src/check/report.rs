@@ -164,7 +164,8 @@ impl Report {
             .any(|finding| finding.is(rule) && finding.operations.contains(&operation.id))
     }
 
-    fn has_rule(&self, rule: Rule) -> bool {
+    /// Whether its checker has a rule.
+    pub fn has_rule(&self, rule: Rule) -> bool {
         rule.entry().checkers.contains(&self.checker.name())
     }
 

@@ -366,7 +366,7 @@ rules! {
 
     /// A response has a revision that the writes before it do not explain.
     WrongRevision "linearizability" | "app" / "wrong-revision", Safety, Api("2");
-    => "A client saw a revision that the writes before it do not explain"
+    => "A client saw a revision on {who} that the writes before it do not explain"
 
     /// The order of the log contradicts the order of requests and responses.
     RealTimeOrder "linearizability" / "real-time-order", Safety, Linearizability;
@@ -549,7 +549,7 @@ rules! {
     => "A watcher got an event that does not match the write: {last} on {who}"
 
     /// An event's previous value is wrong, missing or unrequested.
-    PrevKv "watch" / "prev-kv", Safety, Api("3.4");
+    PrevKv "watch" | "app" / "prev-kv", Safety, Api("3.4");
     => "A watcher got a wrong previous value with an event: {last} on {who}"
 
     /// An event is of a key or a type that the watch did not ask for.
@@ -561,7 +561,7 @@ rules! {
     => "A watcher got a response with a wrong revision in its header: {last} on {who}"
 
     /// A response arrives after the watch was canceled.
-    AfterCancel "watch" / "after-cancel", Safety, Api("3.3");
+    AfterCancel "watch" | "app" / "after-cancel", Safety, Api("3.3");
     => "A watcher got a response after its watch was canceled: {last} on {who}"
 
     /// A member cancels a watch without a valid reason, or ends it for lack of a leader although it

@@ -311,6 +311,14 @@ impl Model {
         self.begun = self.store.changes().len();
     }
 
+    /// Takes over the changes of keys that another model has made up to a later revision.
+    pub fn follow(&mut self, other: &Model, revision: i64) {
+        for change in other.changes_between(self.revision + 1, revision) {
+            self.store.import(&change.kv, change.is_delete);
+        }
+        self.revision = revision;
+    }
+
     /// Raises the newest revision, and compacts all below.
     fn bump(&mut self, by: i64) {
         if by > 0 {

@@ -31,8 +31,8 @@ impl Model {
         Body::Txn(self.execute(txn, &path))
     }
 
-    /// The branch that a transaction takes at a revision, and the replies to the ranges in it.
-    pub fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
+    /// The reply to a read-only transaction that is not refused.
+    pub(super) fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare, revision));
         let taken = branch(txn, succeeded);
         let answer = |op: &TxnOp| match op {

@@ -5,30 +5,65 @@ use std::collections::BTreeSet;
 use detsim_record::{Blob, Body, Call, KeyValue, Operation, Range, RangeReply, Reply, Rule, TxnOp};
 use detsim_spec::answers::is_consistent_with;
 use detsim_spec::describe;
-use detsim_spec::model::Span;
-use detsim_spec::requests::{Step, branch, compared_version, is_whole, taken};
+use detsim_spec::model::{Model, Span};
+use detsim_spec::outcomes::Completion;
+use detsim_spec::requests::{Step, branch, compared_version, is_whole, leases_of, taken};
 
 use super::order::{Claim, written};
 use super::{Server, Wrong, masked};
 
-/// Checks one answer.
-pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
+/// Checks the answers about keys. Returns each of their calls, with what is wrong with it.
+pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wrong>)> {
+    let calls = server.store.operations().filter(|operation| {
+        matches!(
+            operation.call,
+            Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
+        )
+    });
+    let mut answers =
+        Vec::from_iter(calls.filter_map(|call| {
+            call.reply().map(|reply| (View::of(server, call, reply), call, reply))
+        }));
+    answers.sort_by_key(|(view, ..)| view.before);
+    let mut model = Model::new(&server.history.settings);
+    let checked = answers.into_iter().map(|(view, call, reply)| {
+        let result = against_changes(&view, call, reply).and_then(|()| {
+            match server.is_complete(view.after) {
+                true => against_model(&mut model, &view, &call.call, reply),
+                false => Ok(()),
+            }
+        });
+        (call, result.err())
+    });
+    checked.collect()
+}
+
+/// Compares every field with the model's answer. `model` is not beyond the view's first revision.
+fn against_model(
+    model: &mut Model,
+    view: &View<'_>,
+    call: &Call,
+    reply: &Reply,
+) -> Result<(), Wrong> {
+    model.follow(&view.server.timeline.model, view.before);
+    for id in leases_of(call) {
+        // Leases are not followed, so each is taken to exist. A second grant changes nothing.
+        _ = model.apply(&Call::LeaseGrant { id, ttl_s: 0 });
+    }
+    let mut reply = reply.clone();
+    reply.header.revision = view.after;
+    let before = model.mark();
+    let result = model.apply(call);
+    let wrong = model.disagreement(call, &result, Completion::Answered(&reply));
+    model.undo(before);
+    wrong.map_or(Ok(()), |wrong| Err((wrong.rule, wrong.text, view.before)))
+}
+
+/// Checks that an answer contradicts no known change, and misses none. That names the anomaly.
+fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
+    let server = view.server;
     let taken = taken(&call.call, reply);
     let revision = reply.header.revision;
-    let floor = if call.call.is_linearizable() { server.floor(call) } else { 0 };
-    let decision = match (&call.call, &reply.body) {
-        (Call::Txn(txn), Body::Txn(reply)) => Some((txn, reply.succeeded)),
-        _ => None,
-    };
-    // kine leaves out the responses of some puts.
-    let has_written = taken.steps.iter().any(Step::is_change)
-        || decision.is_some_and(|(txn, succeeded)| {
-            branch(txn, succeeded).iter().any(|op| matches!(op, TxnOp::Put(_)))
-        });
-    // A cache may answer with an old header, as long as the keys have not changed since.
-    let after = revision.max(floor);
-    let view = View { server, before: after - i64::from(has_written), after };
-
     // Only a proxy is known to have acknowledged what it has not written.
     let unwritten = if server.cluster.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
     for &step in &taken.steps {
@@ -41,24 +76,18 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
             view.confirm(Rule::WrongReply, claim)?;
         }
     }
-    if has_written && revision <= floor {
+    let floor = server.floor(call);
+    if view.before < view.after && revision <= floor {
         let text = format!("it wrote revision {revision}, after revision {floor} was acknowledged");
         return Err((Rule::WrongRevision, text, floor));
     }
     for compare in taken.held {
         compared_version(compare).map_or(Ok(()), |it| view.shows(&compare.key, it))?;
     }
-    if let Some((txn, succeeded)) = decision
-        && server.is_complete(view.before)
-        && server.timeline.model.read_txn(txn, view.before).succeeded != succeeded
-    {
-        let text = format!("it took the wrong branch at revision {after}");
-        return Err((Rule::WrongReply, text, view.before));
-    }
     for step in taken.steps {
         if let Step::Range { range, reply } = step {
             let past = View { server, before: range.revision, after: range.revision };
-            if range.revision > 0 { &past } else { &view }.range(range, reply)?;
+            if range.revision > 0 { &past } else { view }.range(range, reply)?;
             continue;
         }
         step.kvs().0.iter().try_for_each(|kv| view.shows(&kv.key, kv.mod_revision))?;
@@ -77,7 +106,18 @@ struct View<'a> {
     after: i64,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    fn of(server: &'a Server<'a>, call: &Operation, reply: &Reply) -> View<'a> {
+        // kine leaves out the responses of some puts.
+        let has_put = matches!((&call.call, &reply.body), (Call::Txn(txn), Body::Txn(reply))
+            if branch(txn, reply.succeeded).iter().any(|op| matches!(op, TxnOp::Put(_))));
+        let has_written = has_put || taken(&call.call, reply).steps.iter().any(Step::is_change);
+        // A cache may answer with an old header, as long as the keys have not changed since.
+        let floor = if call.call.is_linearizable() { server.floor(call) } else { 0 };
+        let after = reply.header.revision.max(floor);
+        View { server, before: after - i64::from(has_written), after }
+    }
+
     /// Checks that the timeline has a change that an answer has made or shown.
     fn confirm(&self, rule: Rule, claim: Claim) -> Result<(), Wrong> {
         let Claim { mut kv, is_delete, lacks_value } = claim;
@@ -120,15 +160,7 @@ impl View<'_> {
         if is_whole(&Range { revision: 0, ..range.clone() }, reply) {
             self.has_only(span, &reply.kvs)?;
         }
-        // The count, the order and the limit depend on every key, and on one state.
-        if self.before < self.after || !self.server.is_complete(self.after) {
-            return Ok(());
-        }
-        let call = Call::Range(range.clone());
-        let allowed = self.server.timeline.model.read_at(&call, self.after);
-        allowed
-            .body(&call, &Body::Range(reply.clone()))
-            .map_err(|wrong| (wrong.rule, wrong.text, 0))
+        Ok(())
     }
 
     /// Checks that all keys of a span are absent, except those that are listed.

@@ -72,42 +72,28 @@ pub(in crate::check) fn check(
         acknowledged: [highest(store.operations()), highest(of_cluster)],
         deletable: (store.cluster.is_none() && !is_unread).then(|| DeletableKeys::of(&store.calls)),
     };
-    let responses = responses(&store.calls);
     let mut answers = 0;
+    for (call, wrong) in answers::check(&server) {
+        answers += 1;
+        wrong.into_iter().for_each(|wrong| server.report(call, call.completed, wrong, &mut report));
+    }
+    let responses = responses(&store.calls);
     let mut events = 0;
     for call in store.operations() {
-        let wrong = match (&call.call, call.reply(), responses.get(&call.id)) {
-            (Call::Watch(watch), _, Some(responses)) => {
-                events += responses.iter().flat_map(|it| &it.message.events).count();
-                watches::check(&server, call, watch, responses, &mut report)
-            }
-            (
-                Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_),
-                Some(reply),
-                _,
-            ) => {
-                answers += 1;
-                answers::check(&server, call, reply).err().map(|wrong| (call.completed, wrong))
-            }
-            _ => None,
+        let (Call::Watch(watch), Some(responses)) = (&call.call, responses.get(&call.id)) else {
+            continue;
         };
-        if let Some((at, wrong)) = wrong {
+        events += responses.iter().flat_map(|it| &it.message.events).count();
+        if let Some((at, wrong)) = watches::check(&server, call, watch, responses, &mut report) {
             server.report(call, at, wrong, &mut report);
         }
     }
     let basis = if cluster.is_some() { "the cluster's history" } else { "each other" };
     let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
     report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
-    let rules = [
-        Rule::Resumable,
-        Rule::Ordered,
-        Rule::Bookmarkable,
-        Rule::Reliable,
-        Rule::Unique,
-        Rule::Atomic,
-        Rule::WrongEvent,
-        Rule::Filter,
-    ];
+    let rules = Vec::from_iter(
+        Checker::Watch.rules().filter(|rule| *rule != Rule::Undelivered && report.has_rule(*rule)),
+    );
     report.checked(&rules, events, &format!("events of {name}, against {basis}"));
     report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
     report.not_checked(format!("the errors of {name}, and its answers that are not about keys"));

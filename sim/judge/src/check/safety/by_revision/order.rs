@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
-use detsim_record::{Blob, Call, Event, History, Imported, KeyValue, Operation, Reply};
+use detsim_record::{Blob, Call, Event, History, Imported, KeyValue, Operation, Reply, Time};
 use detsim_spec::model::{Change, Model};
 use detsim_spec::requests::{Step, puts, taken};
 
@@ -60,9 +60,11 @@ pub(super) fn timeline(
     }
     let mut model = Model::new(&history.settings);
     let changes = Vec::from_iter(changes.into_values()).into();
-    // Writers that no client has seen may have reached any revision.
+    // Writers that no client has seen may have reached and compacted any revision.
     model.import(&Imported { revision: i64::MAX, changes, ..Imported::default() });
-    Timeline::new(model, Basis::Revisions)
+    let mut timeline = Timeline::new(model, Basis::Revisions);
+    timeline.note_possible_compaction(i64::MAX, Time::ZERO);
+    timeline
 }
 
 /// What an answer says that a revision has done to a key.

@@ -113,6 +113,15 @@ fn every_field_of_a_proxys_answer_is_compared_with_the_model() {
 }
 
 #[test]
+fn the_answer_to_a_write_through_a_proxy_is_compared_with_the_model() {
+    let lacks_previous = |served: &mut Script| {
+        let Call::Put(last) = &mut served.history.operations[2].call else { unreachable!() };
+        last.prev_kv = true;
+    };
+    assert_eq!(of_both(lacks_previous), ["", "wrong-reply"]);
+}
+
+#[test]
 fn a_store_may_delete_keys_that_no_client_has_seen_and_in_any_order() {
     let watched = |second: &[&str]| {
         found(false, |served| {

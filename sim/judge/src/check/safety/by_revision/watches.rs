@@ -1,6 +1,6 @@
 //! Holds the watches on a program to the guarantees that those on a member have.
 
-use detsim_record::{Checker, History, MemberIndex, Operation, Rule, Time, Watch, Watched};
+use detsim_record::{History, MemberIndex, Operation, Rule, Time, Watch, Watched};
 
 use super::{Server, Wrong};
 use crate::check::report::Report;
@@ -23,21 +23,29 @@ pub(super) fn check(
             first.or(message.progress.then_some(message.revision + 1))
         })?;
     }
+    // Only a complete timeline has the previous value of each change.
+    watch.prev_kv &= server.is_complete(i64::MAX);
     let mut state = WatchState::new(server.history, call, &watch, Some(&server.timeline));
-    // An early progress notification may be meant for the older watches of the stream.
-    for &response in
-        responses.iter().filter(|it| !it.message.progress || it.message.revision > created)
-    {
+    let mut is_cancelled = false;
+    for &response in responses {
+        let message = &response.message;
+        // An early progress notification may be meant for the older watches of the stream. After a
+        // cancellation, only events can mislead a client.
+        if message.progress && message.revision <= created
+            || is_cancelled && message.events.is_empty()
+        {
+            continue;
+        }
+        is_cancelled |= message.canceled;
         let mut response = response.clone();
         for event in &mut response.message.events {
             event.kv = server.comparable(&event.kv, event.is_delete);
+            event.prev_kv.take_if(|_| !watch.prev_kv);
         }
         state.receive(&response);
     }
     let mut violations = state.violations.iter();
-    if let Some((at, wrong)) =
-        violations.find(|(_, wrong)| Checker::App.rules().any(|rule| rule == wrong.rule))
-    {
+    if let Some((at, wrong)) = violations.find(|(_, wrong)| report.has_rule(wrong.rule)) {
         return Some((*at, (wrong.rule, wrong.text.clone(), state.missed.unwrap_or(0))));
     }
 

@@ -187,7 +187,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
         Ending::Completed if is_excused => {}
         Ending::Completed => {
             for name in &run.policy.expected {
-                if !run.expected.iter().any(|finding| finding.is_named(name)) {
+                if !run.expected.iter().any(|finding| finding.fulfils(name)) {
                     let text = format!(
                         "the scenario expects the finding {name}, but no checker reported it"
                     );

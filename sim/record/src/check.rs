@@ -70,10 +70,23 @@ impl Finding {
     pub fn is_named(&self, name: &str) -> bool {
         let signature = self.signature();
         let former = former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
-        current_name(name) == self.checker
+        name == self.checker
             || former.chain([signature.as_str()]).any(|full| {
-                full == name || full.split_once('/').is_some_and(|(_, rule)| rule == name)
+                full == name
+                    || full.split_once('/').is_some_and(|(checker, rule)| {
+                        rule == name || checker == name && current_name(name) != name
+                    })
             })
+    }
+
+    /// Whether it shows what a script has expected under a name. A wrong answer used to break
+    /// several rules, and now has one. For a former name, any finding of its new checker will do.
+    pub fn fulfils(&self, name: &str) -> bool {
+        let mut successors = former_names()
+            .filter(|(former, _)| *former == name || former.rsplit('/').next() == Some(name));
+        let is_former = Rule::all().all(|rule| rule.name() != name || rule.is_foreign());
+        self.is_named(name)
+            || is_former && successors.any(|(_, now)| now.split('/').next() == Some(&self.checker))
     }
 
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.

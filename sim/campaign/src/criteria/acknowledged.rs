@@ -100,7 +100,7 @@ impl Acknowledgements {
     pub fn reasons(&self) -> BTreeMap<String, String> {
         let mut reasons = BTreeMap::new();
         for (_, name, reason) in &self.lines {
-            reasons.extend(current_names(name).into_iter().map(|name| (name, reason.clone())));
+            reasons.extend(names_of(name).into_iter().map(|name| (name, reason.clone())));
         }
         reasons
     }
@@ -109,7 +109,7 @@ impl Acknowledgements {
     pub fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let failures = failure_histories(nights);
         let warnings = self.lines.iter().filter_map(|(number, name, _)| {
-            let names = current_names(name);
+            let names = names_of(name);
             let failure = failures.iter().find(|it| names.iter().any(|name| name == it.name));
             let what = match failure.map(|it| it.state) {
                 Some(FailureStatus::Resolved) => {
@@ -135,12 +135,11 @@ impl Acknowledgements {
     }
 }
 
-/// The names that a failure has today. Its rule may have been renamed, or split into several.
-fn current_names(failure: &str) -> Vec<String> {
+/// The names of a failure. Its rule may have been renamed or split, but earlier nights keep theirs.
+fn names_of(failure: &str) -> Vec<String> {
     let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
     let successors = former_names().filter(|(former, _)| *former == rule);
-    let names = Vec::from_iter(successors.map(|(_, now)| format!("{now}{rest}")));
-    if names.is_empty() { vec![failure.to_owned()] } else { names }
+    successors.map(|(_, now)| format!("{now}{rest}")).chain([failure.to_owned()]).collect()
 }
 
 #[cfg(test)]
@@ -156,7 +155,7 @@ mod tests {
         let split = Acknowledgements::parse(Path::new(USUAL), "app/write-not-kept in x").reasons();
         assert_eq!(
             Vec::from_iter(split.keys()),
-            ["app/lost-write in x", "app/wrong-revision in x"]
+            ["app/lost-write in x", "app/write-not-kept in x", "app/wrong-revision in x"]
         );
     }
 

@@ -115,5 +115,7 @@ mod tests {
             assert!(finding.is_named(name), "{name}");
         }
         assert!(!finding.is_named("anomalies/G1b") && !finding.is_named("watch"));
+        assert!(!finding.is_named("locks"), "no rule of that checker has become this one");
+        assert!(finding.fulfils("headers/revision-behind") && !finding.fulfils("stale-read"));
     }
 }

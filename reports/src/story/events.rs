@@ -209,9 +209,14 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
             if !leads(segment) || leads(before) {
                 continue;
             }
+            let cluster = |host| {
+                let mut states = run.raft_states().iter();
+                states.rfind(|it| it.member == host && it.at.0 <= segment.from).map(|it| it.cluster)
+            };
             let is_deaf = |other: &MemberIndex| {
                 let then = lives.at(*other, segment.from);
                 *other != member
+                    && cluster(*other) == cluster(member)
                     && then
                         .is_some_and(|it| it.state == MemberState::Leader && it.term < segment.term)
             };

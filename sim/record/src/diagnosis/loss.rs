@@ -49,10 +49,12 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         }
         _ => return None,
     };
+    let cluster = |operation: &Operation| operation.reply().map(|reply| reply.header.cluster_id);
     let is_lost = |operation: &&Operation| {
         span.contains(&operation.completed)
             && operation.id != later.id
             && is_change(operation)
+            && (finding.is(Rule::RevisionDecreased) || cluster(operation) == cluster(earlier))
             && operation.reply().is_some_and(|reply| reply.header.revision > kept)
     };
     let lost = history.operations.iter().filter(is_lost).filter_map(Operation::reply);

@@ -493,19 +493,20 @@ impl History {
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let processes = &self.facts().processes;
         let hosts = processes.uptimes.iter().filter(|up| up.from <= from.min(to)).map(|up| up.host);
-        let mut started: BTreeSet<_> = hosts.filter(|host| self.app_on(*host).is_none()).collect();
-        // Unless one can have joined, hosts outside the first cluster are not in its quorum.
+        // Unless one can have joined, hosts outside the first cluster have a quorum of their own.
         let is_addition = |operation: &Operation| matches!(operation.call, Call::MemberAdd { .. });
-        if let Some(founders) = &self.endpoints
-            && started.iter().any(|host| !founders.contains(host))
-            && self.restored.is_empty()
-            && !self.operations.iter().any(is_addition)
-            && !self.facts().lost_data(from, to).iter().any(|host| !founders.contains(host))
-        {
-            started.retain(|host| founders.contains(host));
-        }
+        let is_inside = |host: &MemberIndex| {
+            self.endpoints.as_ref().is_none_or(|founders| founders.contains(host))
+                || !self.restored.is_empty()
+                || self.operations.iter().any(is_addition)
+        };
+        let clusters: (BTreeSet<_>, _) =
+            hosts.filter(|host| self.app_on(*host).is_none()).partition(is_inside);
+        let lost = self.facts().lost_data(from, to);
         processes.forced().any(|process| (from..=to).contains(&process.from))
-            || 2 * self.facts().lost_data(from, to).intersection(&started).count() > started.len()
+            || [clusters.0, clusters.1]
+                .iter()
+                .any(|hosts| 2 * lost.intersection(hosts).count() > hosts.len())
     }
 }
 

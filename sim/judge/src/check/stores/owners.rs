@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::PerMember;
 use detsim_record::{
     Call, History, Internals, MemberIndex, OpId, Operation, Outcome, ServerProcess, Time,
 };
@@ -92,8 +91,9 @@ pub(super) fn identity(operation: &Operation) -> Option<u64> {
 /// The groups of hosts that nothing connects with the first member, or with each other: neither a
 /// cluster ID, nor a list of members, nor a client's list of endpoints, nor a snapshot.
 fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet<MemberIndex>> {
-    // An application may call any member.
-    let Some(endpoints) = history.endpoints.clone().filter(|_| history.apps.is_empty()) else {
+    // An application whose calls are not decoded may have called any member.
+    let is_known = history.apps.iter().all(|app| app.unread.is_none());
+    let Some(endpoints) = history.endpoints.clone().filter(|_| is_known) else {
         return Vec::new();
     };
     let mut by_cluster: BTreeMap<u64, Vec<MemberIndex>> = BTreeMap::new();
@@ -104,6 +104,8 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
         by_cluster.entry(cluster).or_default().push(host);
     }
     let mut links = Vec::from_iter(by_cluster.into_values().chain([endpoints]));
+    links
+        .extend(history.apps.iter().map(|app| history.calls_of(app).map(|it| it.member).collect()));
     // A server that has data ignores its `--initial-cluster`.
     let has_data = |process: &&ServerProcess| {
         let lives = &history.facts().processes;
@@ -112,10 +114,13 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
     };
     for process in history.processes.iter().filter(|process| !has_data(process)) {
         let founders = process.flag("initial-cluster").unwrap_or_default();
-        let names =
-            Vec::from_iter(founders.split(',').filter_map(|it| Some(it.split_once('=')?.0)));
-        let peers =
-            history.members.indices().filter(|it| names.contains(&&*history.members[*it].0));
+        let urls = Vec::from_iter(founders.split([',', '=']));
+        let peers = history.processes.iter().filter(|other| {
+            other
+                .flag("initial-advertise-peer-urls")
+                .is_some_and(|own| own.split(',').any(|url| urls.contains(&url)))
+        });
+        let peers = peers.map(|peer| peer.member);
         let adders = history.operations.iter().filter(|addition| match &addition.call {
             Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| founders.contains(url)),
             _ => false,
@@ -124,7 +129,12 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
     }
     for restored in &history.restored {
         let source = history.operations[restored.saved.0 as usize].member;
-        links.push(restored.entered.iter().map(|(host, _)| *host).chain([source]).collect());
+        // A host that has run before stays in its own group until the restore.
+        let new = restored
+            .entered
+            .iter()
+            .filter(|(host, at)| history.facts().processes.starts(*host).all(|start| *at <= start));
+        links.push(new.map(|(host, _)| *host).chain([source]).collect());
     }
     let mut groups: Vec<BTreeSet<MemberIndex>> = Vec::new();
     for link in links {
@@ -132,6 +142,6 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
         let group = joined.flatten().chain(link.iter().copied()).collect();
         groups.push(group);
     }
-    groups.retain(|group| !group.contains(&MemberIndex(0)));
+    groups.retain(|group| group.first() > Some(&MemberIndex(0)));
     groups
 }

@@ -340,17 +340,28 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
         saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
     );
     // A shrunk run lists all its compactions.
-    let mut answered =
-        history.operations.iter().rev().filter(|it| !run.is_shrunk && it.reply().is_some());
-    events.extend(answered.find_map(|operation| match operation.call {
-        Call::Compact { revision, .. } if operation.invoked <= finding.at => Some(event(
-            operation.invoked,
+    let cited = finding.operations.iter().filter_map(|op| history.operations.get(op.0 as usize));
+    let times =
+        cited.map(|it| it.completed.min(finding.at)).chain([finding.at]).filter(|_| !run.is_shrunk);
+    let compactions = times.filter_map(|until| {
+        let mut earlier = history
+            .operations
+            .iter()
+            .rev()
+            .filter(|it| it.invoked <= until && it.reply().is_some());
+        earlier.find_map(|operation| match operation.call {
+            Call::Compact { revision, .. } => Some((operation.invoked, operation.member, revision)),
+            _ => None,
+        })
+    });
+    for (at, member, revision) in BTreeSet::from_iter(compactions) {
+        events.push(event(
+            at,
             Topic::Maintenance,
-            operation.member,
+            member,
             &format!("compacts revision {revision}"),
-        )),
-        _ => None,
-    }));
+        ));
+    }
     // A simulated member also loads a state whenever it starts.
     let loads = Vec::from_iter(run.internals.loads());
     let is_install = |&&(member, at): &&(MemberIndex, Time)| {

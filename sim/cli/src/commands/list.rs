@@ -149,20 +149,18 @@ fn list_rule(rule: Rule, is_json: bool) {
     let entry = rule.entry();
     let severity = Verdict::from(entry.severity).name();
     let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
-    for checker in entry.checkers {
-        let name = format!("{checker}/{}", entry.name);
-        if is_json {
-            let line = json!({
-                "name": name, "severity": severity, "meaning": entry.summary,
-                "source": entry.source.to_string(), "exemptions": exemptions,
-            });
-            println!("{line}");
-            continue;
-        }
-        println!("{name} ({severity}; {})\n  {}", entry.source, entry.summary);
-        if !exemptions.is_empty() {
-            println!("  Exemptions: {}.", exemptions.join(", "));
-        }
+    let names =
+        Vec::from_iter(entry.checkers.iter().map(|checker| format!("{checker}/{}", entry.name)));
+    if is_json {
+        let line = json!({
+            "name": names[0], "other_names": names[1..], "severity": severity,
+            "meaning": entry.summary, "source": entry.source.to_string(), "exemptions": exemptions,
+        });
+        return println!("{line}");
+    }
+    println!("{} ({severity}; {})\n  {}", names.join(", "), entry.source, entry.summary);
+    if !exemptions.is_empty() {
+        println!("  Exemptions: {}.", exemptions.join(", "));
     }
 }
 

@@ -42,8 +42,11 @@ pub const OVERLOAD_BYTES: usize = 1 << 20;
 /// How long a watcher that is behind may wait for each batch of its like: 14 rounds of etcd's
 /// `syncWatchersLoop`. It is passed over for longer once in e^14, or a million, times.
 pub const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
-/// A cluster that has recovered answers a small request within this time.
+/// A cluster that has recovered answers a small request within this time, and its round trips.
 pub const PATIENCE: Duration = Duration::from_millis(100);
+/// A request takes one round trip to its member, and three before that for a new connection with
+/// TLS. A follower asks its leader, which asks a quorum, and a read may wait for the round before.
+const ROUND_TRIPS_MAX: u32 = 8;
 /// More terms than this after the recovery deadline are an election storm.
 pub const TERMS_MAX: usize = 3;
 
@@ -142,6 +145,8 @@ pub struct Bounds {
     bulk_bytes: u64,
     /// How long the slowest `usual` link or disk takes to carry all values, or the database.
     pub carrying: Duration,
+    /// The longest round trip without faults.
+    round_trip: Duration,
     /// Whether a server takes CPU profiles for its clients.
     is_profiled: bool,
     /// How many rows all compactions together visit, at most.
@@ -196,6 +201,7 @@ impl Bounds {
             carrying: carrying.unwrap_or_default(),
             written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
+            round_trip: Duration::from_nanos(history.hardware.round_trip_ns),
             is_profiled: history.processes.iter().any(|process| {
                 process.flag("enable-pprof").is_some() || process.flag("log-level") == Some("debug")
             }),
@@ -254,7 +260,7 @@ impl Bounds {
     /// How long a client must wait until its timeout shows that a recovered cluster does not serve.
     pub fn patience(&self, call: &Call) -> Duration {
         match self.work(call) {
-            Some(Duration::ZERO) => PATIENCE,
+            Some(Duration::ZERO) => PATIENCE + self.round_trip * ROUND_TRIPS_MAX,
             work => self.election() * 2 + work.unwrap_or_default(),
         }
     }

@@ -42,6 +42,8 @@ impl Raft<'_> {
     fn hard_states(&mut self, syncs: &[WalSync]) {
         let Facts { faults, processes, .. } = self.history.facts();
         let mut last = BTreeMap::new();
+        // A member may have got its last entries in a snapshot, but some WAL has had each of them.
+        let longest = syncs.iter().map(|sync| sync.last.1).max();
         for next in syncs {
             let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
             let is_between = |at: Time| (before.at..=next.at).contains(&at);
@@ -68,6 +70,11 @@ impl Raft<'_> {
                 Some((
                     Rule::CommittedReplaced,
                     format!("entry {} again, which was committed", next.last.1),
+                ))
+            } else if longest < Some(next.commit) && before.commit < next.commit {
+                Some((
+                    Rule::CommitBeyondLog,
+                    format!("commit index {}, beyond every log,", next.commit),
                 ))
             } else {
                 None

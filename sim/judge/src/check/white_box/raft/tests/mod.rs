@@ -222,4 +222,5 @@ fn the_hard_state_in_a_wal_only_advances() {
     assert_eq!(violated((3, 11), (3, 9), 7), ["vote-once"]);
     assert_eq!(violated((3, 10), (3, 9), 6), ["commit-monotone"]);
     assert_eq!(violated((4, 0), (4, 6), 7), ["committed-replaced"]);
+    assert_eq!(violated((3, 10), (3, 9), 10), ["commit-beyond-log"]);
 }

@@ -99,6 +99,7 @@ impl<'w> Runner<'w> {
         let streams = Streams::new(seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
+        history.hardware.round_trip_ns = options.latency().1.as_nanos() as u64 * 2;
         for (name, value) in options.go_variables() {
             match name.rsplit('.').next() {
                 Some("watchBatchMaxRevs") => history.settings.watch_batch_revisions = value,

@@ -77,9 +77,8 @@ impl Cluster {
         if self.generations.origins.is_empty() {
             return vec![all().collect()];
         }
-        let of = |generation| {
-            all().filter(move |member| self[*member].membership.generation == generation)
-        };
+        let of =
+            |generation| all().filter(move |member| self[*member].next_generation() == generation);
         let goes_on = |generation: &usize| {
             let voters = of(*generation).filter(|member| self[*member].is_voter()).count();
             let lost = self.generations.taken.iter().filter(|from| *from == generation).count();

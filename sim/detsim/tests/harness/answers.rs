@@ -585,3 +585,22 @@ fn the_loss_of_one_cluster_excuses_nothing_in_an_independent_one() {
     let run = detsim::run::judge(&Registry::BUILT_IN, run);
     assert_eq!(run.signature, "linearizability/unwritten-value");
 }
+
+#[test]
+fn a_real_follower_may_name_the_leader_of_its_term_without_having_logged_it() {
+    let text =
+        "cluster n1 n2 n3\nstart all\nmove-leader n1\nget k via=n2\nstatus via=n2\ncheck answers\n";
+    let mut run = simulate(text, 1);
+    run.internals.is_inferred = true;
+    run.internals.raft.iter_mut().filter(|state| state.member.0 == 1).for_each(|it| it.leader = 0);
+    let verdict = |named: usize| {
+        let edit = |history: &mut History| {
+            let Body::Status { leader, .. } = &mut reply(history).body else {
+                panic!("it is no status")
+            };
+            *leader = run.internals.identities[named];
+        };
+        judged(&run, edit)[0].verdict
+    };
+    assert_eq!([0, 2].map(verdict), [Verdict::Passed, Verdict::Safety]);
+}

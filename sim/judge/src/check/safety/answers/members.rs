@@ -72,7 +72,10 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
         Some(_) if roles.iter().any(|it| it.leader == leader) => true,
         Some(_) if is_exact => false,
         _ if leader == 0 => !is_healthy(),
-        Some(_) => false,
+        // Its logger may also drop the line that names the leader, but a term has only one.
+        Some(state) => {
+            known.health.leaderships.iter().any(|it| (it.term, it.identity) == (state.term, leader))
+        }
         None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
     };
     require!(fits, "it names {leader:x} as the leader, which the member did not follow then");

@@ -97,8 +97,9 @@ impl Health<'_> {
         };
         let own = Some(stream(watch)?);
         let earlier = &watched[..watched.partition_point(|it| it.at <= watch.completed)];
-        let last =
-            earlier.iter().rfind(|it| stream(&operations[it.op.0 as usize]) == own).map(|it| it.at);
+        // A later watch may have opened the stream again, on another connection.
+        let mut earlier = earlier.iter().filter(|it| it.op <= watch.id);
+        let last = earlier.rfind(|it| stream(&operations[it.op.0 as usize]) == own).map(|it| it.at);
         let since =
             last.or_else(|| Some(operations.iter().find(|it| stream(it) == own)?.invoked))?;
         let breaks = |window: &&Window| {

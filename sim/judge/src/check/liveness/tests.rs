@@ -121,3 +121,17 @@ fn a_watch_that_is_sent_to_a_stopped_member_waits_for_the_next_attempt_to_connec
     };
     assert_eq!([30 * S, 50 * S].map(is_found), [false, true]);
 }
+
+#[test]
+fn a_later_watch_does_not_show_that_a_shared_stream_was_alive() {
+    check(Exemption::DeadConnection, 31 * S, 29 * S, |script, at| {
+        let watch = || Call::Watch(Watch { key: Blob::text("a"), stream: 1, ..Watch::default() });
+        let created = || WatchMessage { created: true, revision: 1, ..Default::default() };
+        script.history.tcp_timeouts.push((us(at), MemberIndex(0)));
+        let earlier = script.invoke(30 * S, watch());
+        script.watched(earlier, 30 * S + 1, created());
+        script.invoke(40 * S, watch());
+        let later = script.invoke(41 * S, watch());
+        script.watched(later, 41 * S + 1, created());
+    });
+}

@@ -2,6 +2,8 @@
 //! goes backwards does not prove such a loss, since a member may be stale or misnumber revisions.
 //! It counts as proof only after a majority of the members have lost data.
 
+use std::collections::BTreeSet;
+
 use crate::{Body, Finding, History, Operation, Rule, Time, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The first and the last operation of a finding's evidence.
@@ -50,11 +52,17 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         _ => return None,
     };
     let cluster = |operation: &Operation| operation.reply().map(|reply| reply.header.cluster_id);
+    // Writes to an independent cluster are not lost. A restore changes the cluster ID, but not
+    // the hosts.
+    let in_cluster = history.operations.iter().filter(|it| cluster(it) == cluster(earlier));
+    let hosts = BTreeSet::from_iter(in_cluster.map(|operation| operation.member));
+    let on_hosts = history.operations.iter().filter(|it| hosts.contains(&it.member));
+    let clusters = BTreeSet::from_iter(on_hosts.map(cluster));
     let is_lost = |operation: &&Operation| {
         span.contains(&operation.completed)
             && operation.id != later.id
             && is_change(operation)
-            && (finding.is(Rule::RevisionDecreased) || cluster(operation) == cluster(earlier))
+            && (finding.is(Rule::RevisionDecreased) || clusters.contains(&cluster(operation)))
             && operation.reply().is_some_and(|reply| reply.header.revision > kept)
     };
     let lost = history.operations.iter().filter(is_lost).filter_map(Operation::reply);

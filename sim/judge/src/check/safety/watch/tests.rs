@@ -244,6 +244,19 @@ fn prev_kv_must_be_the_previous_version() {
 }
 
 #[test]
+fn an_event_may_lack_its_previous_value_only_after_the_client_has_canceled() {
+    for (canceled, broken) in [(60, vec![]), (70, vec!["prev-kv"])] {
+        let mut script = store();
+        let wants = Watch { prev_kv: true, start_revision: 4, ..all() };
+        let op = script.ok(5, canceled, Call::Watch(wants), 4, Body::WatchClosed);
+        script.watched(op, 59, created(1));
+        script.watched(op, 61, batches().remove(2));
+        let timeline = linearizability::check(&script.history, None, 100_000).timeline;
+        assert_eq!(rules(check(&script.history, None, timeline.as_ref())), broken);
+    }
+}
+
+#[test]
 fn headers_name_revisions_that_exist_and_never_go_back() {
     assert_eq!(rules_of(vec![created(9)]), ["header"]);
     let mut messages = with_created(batches());

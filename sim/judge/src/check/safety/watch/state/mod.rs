@@ -473,10 +473,12 @@ impl<'a> WatchState<'a> {
         let is_new = !event.is_delete && event.kv.version == 1;
         let before = timeline.get_at(&event.kv.key, revision - 1).filter(|_| !is_new);
         let may_be_compacted = revision - 1 < timeline.compact_revision_by(self.now);
+        // etcd forgets a watch's options when the client cancels it, but still sends queued events.
+        let is_canceled = self.operation.reply().is_some() && self.operation.completed < self.now;
         let fits = |before: Option<&KeyValue>| match &event.prev_kv {
             Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
             // An imported history may lack compactions.
-            None => before.is_none() || may_be_compacted || has_gaps(&event.kv),
+            None => before.is_none() || may_be_compacted || is_canceled || has_gaps(&event.kv),
         };
         if !fits(before) && (is_new || !earlier(timeline, &event.kv.key, revision - 1).any(fits)) {
             let show = |kv: Option<&KeyValue>| {

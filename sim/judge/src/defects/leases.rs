@@ -118,6 +118,18 @@ impl<'a> Case<'a> {
             // Then a checkpoint from before the keep-alive may be applied only during it.
             let lags = suffers(FaultKind::Stall) || suffers(FaultKind::Disk);
             let since = if lags { invoked.before(timeout) } else { invoked };
+            // A leader that hands over drops the proposal that clears a checkpoint of any age.
+            let hands_over = self
+                .facts()
+                .processes
+                .shutdowns
+                .iter()
+                .any(|stop| leads(&stop.host) && (stop.from..stop.to).contains(&completed))
+                || self.earlier().any(|transfer| {
+                    matches!(transfer.call, Call::MoveLeader { .. })
+                        && (invoked.before(timeout)..=completed).contains(&transfer.invoked)
+                });
+            let since = if hands_over { Time::ZERO } else { since };
             let log = self
                 .run
                 .internals

@@ -28,9 +28,11 @@ fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
         Checker::Linearizability => ("put k a\nget k", |run| spoil_value(&mut run.history)),
         Checker::Reads => ("put k a\nget k serializable", |run| spoil_value(&mut run.history)),
         Checker::Log => ("put k a", |run| {
-            let mut commands = run.internals.committed.iter_mut().map(|entry| &mut entry.command);
-            let version = commands.find(|it| matches!(it, Command::ClusterVersion(_)));
-            *version.expect("the leader has set it") = Command::ClusterVersion(99);
+            for entry in &mut run.internals.committed {
+                if let Command::Attributes { name, .. } = &mut entry.command {
+                    name.push('0');
+                }
+            }
         }),
         Checker::Watch => ("watch k as=w\nwait 1s\nput k a", |run| {
             run.history.watched[1].message.events[0].kv.value = Blob::text("b");

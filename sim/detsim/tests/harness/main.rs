@@ -5,6 +5,7 @@ mod answers;
 mod checkers;
 mod delays;
 mod exemptions;
+mod expected_findings;
 mod flags;
 mod floors;
 mod hints;

@@ -80,9 +80,8 @@ pub(in crate::check) fn check(
     let responses = responses(&store.calls);
     let mut events = 0;
     for call in store.operations() {
-        let (Call::Watch(watch), Some(responses)) = (&call.call, responses.get(&call.id)) else {
-            continue;
-        };
+        let Call::Watch(watch) = &call.call else { continue };
+        let Some(responses) = responses.get(&call.id) else { continue };
         events += responses.iter().flat_map(|it| &it.message.events).count();
         if let Some((at, wrong)) = watches::check(&server, call, watch, responses, &mut report) {
             server.report(call, at, wrong, &mut report);

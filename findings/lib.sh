@@ -231,13 +231,13 @@ start_etcd() {
     exit 1
 }
 
-# start_proxy VERSION: a gRPC proxy for $endpoint that serves at $proxy.
+# start_proxy VERSION [FLAG...]: a gRPC proxy for $endpoint that serves at $proxy.
 start_proxy() {
     etcd_tool etcd "$1"
     free_port
     proxy=127.0.0.1:$port
     "$tool" grpc-proxy start --endpoints "$endpoint" --listen-addr "$proxy" \
-        --advertise-client-url "$proxy" >"$work/proxy.log" 2>&1 &
+        --advertise-client-url "$proxy" "${@:2}" >"$work/proxy.log" 2>&1 &
     started+=($!)
     curl --silent --fail --retry 30 --retry-delay 1 --retry-connrefused --output /dev/null \
         "http://$proxy/health"

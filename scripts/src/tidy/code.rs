@@ -166,9 +166,10 @@ const BANS: &[Ban] = &[
 /// Looks for banned names.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     for (path, source) in tree.ending(".rs") {
+        let is_suspect = |ban: &&Ban| ban.words.iter().any(|word| source.code.contains(word));
+        let bans = Vec::from_iter(BANS.iter().filter(|ban| ban.applies(path)).filter(is_suspect));
         for (at, line) in source.code.lines().enumerate() {
-            let bans = BANS.iter().filter(|ban| ban.applies(path));
-            findings.extend(bans.filter_map(|ban| {
+            findings.extend(bans.iter().filter_map(|ban| {
                 let word = ban.words.iter().find(|word| has_word(line, word))?;
                 Some(finding(path, at + 1, ban.rule, format!("`{word}`: {}", ban.instead)))
             }));

@@ -20,7 +20,10 @@ struct Masker<'a> {
 
 impl Masker<'_> {
     fn step(&mut self, next: char) {
-        if self.rest.starts_with("//") {
+        if !matches!(next, '/' | '"' | '\'' | 'b' | 'c' | 'r') {
+            // No comment or literal begins with another character.
+            self.keep(next.len_utf8());
+        } else if self.rest.starts_with("//") {
             let end = self.rest.find('\n').unwrap_or(self.rest.len());
             self.blank(end, ' ');
         } else if self.rest.starts_with("/*") {

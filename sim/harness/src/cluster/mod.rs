@@ -21,13 +21,13 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use detsim_language::ast::Target;
-use detsim_language::fault::{End, LinkQuality};
+use detsim_language::fault::{End, FaultEffect, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
 use detsim_spec::defects::Defect;
 use detsim_world::host_address;
 use litemap::LiteMap;
 
-use self::active_faults::{ActiveFaults, Impairs};
+use self::active_faults::{ActiveFault, ActiveFaults, Impairs};
 use self::certificates::Certificates;
 use self::generations::Generations;
 use self::member::{Join, Member};
@@ -136,9 +136,17 @@ impl Cluster {
 
     /// The member is awake, is not stopping, and has an unimpaired disk.
     pub fn is_healthy(&self, member: MemberIndex) -> bool {
+        self.is_working(member) && !self.faults.has_any(member, |it| it.impairs == Impairs::Disk)
+    }
+
+    /// The member is healthy, except that its disk may be slow.
+    pub fn is_working(&self, member: MemberIndex) -> bool {
+        let is_broken = |fault: ActiveFault| {
+            fault.impairs == Impairs::Disk && fault.effects != [FaultEffect::OperationSlowed]
+        };
         self.is_awake(member)
             && !self[member].is_stopping()
-            && !self.faults.has_any(member, |it| it.impairs == Impairs::Disk)
+            && !self.faults.has_any(member, is_broken)
     }
 
     /// The member is healthy, has its synced data safe, and has finished joining.

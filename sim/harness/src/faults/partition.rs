@@ -117,7 +117,7 @@ fn cut_for(lasts: Duration, cuts: impl IntoIterator<Item = Sides>, class: Messag
 /// Which links a shape cuts.
 fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let apart = |side: &[MemberIndex]| vec![view.sides(side, &view.others(side), Direction::Both)];
-    let mut order = view.healthy.clone();
+    let mut order = view.configured.clone();
     stream.shuffle(&mut order);
     let count = order.len();
     match shape {

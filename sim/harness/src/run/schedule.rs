@@ -273,7 +273,8 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     View {
         names: runner.cluster.members.iter().map(|member| member.name.clone()).collect(),
         members: inside.len(),
-        healthy: inside.into_iter().filter(|index| runner.cluster.is_healthy(*index)).collect(),
+        healthy: inside.iter().copied().filter(|index| cluster.is_working(*index)).collect(),
+        configured: inside,
         leader,
         callers: callers.filter_map(|host| Caller::of(&runner.history, host)).collect(),
         apps,

@@ -50,6 +50,7 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
     View {
         names: (1..=hosts).map(|number| format!("n{number}")).collect(),
         members,
+        configured: (0..members).map(MemberIndex).collect(),
         healthy: (0..members).map(MemberIndex).collect(),
         apps: Vec::new(),
         callers: Vec::new(),

@@ -13,7 +13,10 @@ pub struct View {
     pub names: Vec<String>,
     /// How many members are in the configuration.
     pub members: usize,
-    /// Indices of the healthy members, ascending.
+    /// Indices of those members, ascending.
+    pub configured: Vec<MemberIndex>,
+    /// Indices of the members that a fault may hit, ascending. They run, and are neither paused nor
+    /// stopping. Their disks work, but may be slow.
     pub healthy: Vec<MemberIndex>,
     /// The hosts of the applications that run.
     pub apps: Vec<MemberIndex>,
@@ -61,9 +64,10 @@ impl View {
         !self.has_cuts && self.healthy.len() >= 2
     }
 
-    /// The healthy members not in `members`.
+    /// The other members of the configuration. That includes those which are down, or one that
+    /// comes back would bridge a partition.
     pub fn others(&self, members: &[MemberIndex]) -> Vec<MemberIndex> {
-        self.healthy.iter().copied().filter(|member| !members.contains(member)).collect()
+        self.configured.iter().copied().filter(|member| !members.contains(member)).collect()
     }
 
     /// The healthy members for a role, or one application, chosen at random if several qualify.

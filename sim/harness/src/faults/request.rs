@@ -38,6 +38,7 @@ const CALLS: ValueType = ValueType::Words(&[
     "status",
     "lease-list",
     "downgrade",
+    "save",
 ]);
 
 const CHANGE: Parameter =
@@ -146,10 +147,11 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
     let via = view.named(&view.role("one", stream)).pop();
     let requests = match stream.pick(settings.words("what")).as_str() {
         "compact" => {
-            vec![Request::Compact { revision: None, physical: stream.chance_per_10k(2_500) }]
+            vec![Request::Compact { revision: None, physical: stream.chance_per_10k(5_000) }]
         }
         "hash" => vec![Request::Hash { revision: stream.below(2) as i64 }],
         "defragment" => vec![Request::Defragment],
+        "save" => vec![Request::Save { backup: "periodic".to_owned() }],
         "alarm-list" => vec![Request::AlarmList],
         "alarm-disarm" => vec![Request::AlarmDisarm(None)],
         "status" => vec![Request::Status],

@@ -122,6 +122,11 @@ pub trait Workload {
         None
     }
 
+    /// When its clients give up on a request, if that is sooner than for other clients.
+    fn timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Starts the workload.
     fn begin(&mut self, clients: &mut dyn Clients);
     /// A slot's timer fired.

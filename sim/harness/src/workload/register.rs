@@ -2,6 +2,7 @@
 //! read identifies the write it saw.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
@@ -35,6 +36,13 @@ pub const ENTRY: Entry = Entry {
         Parameter { name: "keys", kind: ValueType::Count, default: "4", meaning: "number of keys" },
         ZIPF,
         SIZE,
+        Parameter {
+            name: "timeout",
+            kind: ValueType::Duration,
+            default: "",
+            meaning: "a shorter timeout than `option client-timeout`, so that its clients soon \
+                      leave a member that does not answer",
+        },
     ],
 };
 
@@ -45,6 +53,7 @@ pub struct Register {
     pace: Pace,
     rates: (u64, u64),
     value_bytes: usize,
+    timeout: Option<Duration>,
     /// Values written by each slot.
     written: Vec<u64>,
     /// The value that a slot saw last, by key.
@@ -63,6 +72,7 @@ impl Register {
             pace: Pace::new(rates.0, clients),
             rates,
             value_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
+            timeout: settings.duration("timeout"),
             written: vec![0; clients],
             seen: vec![BTreeMap::new(); clients],
         }
@@ -115,6 +125,10 @@ impl Workload for Register {
 
     fn rates(&self) -> Option<(u64, u64)> {
         Some(self.rates)
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        self.timeout
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {

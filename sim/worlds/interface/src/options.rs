@@ -58,6 +58,13 @@ pub const OPTIONS: &[Parameter] = &[
                   can be reported only if its client has not given up",
     },
     Parameter {
+        name: "bursts",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the workloads send most requests at multiples of this interval, so that they \
+                  race with each other and share Raft's batches. A measured run ignores it",
+    },
+    Parameter {
         name: "measure",
         kind: ValueType::Switch,
         default: "",
@@ -505,6 +512,11 @@ impl Options {
     /// How long a patient client waits, if there are any.
     pub fn patient_timeout(&self) -> Option<Duration> {
         self.settings.duration("patient-timeout")
+    }
+
+    /// The interval between the workloads' bursts of requests, if they come in bursts.
+    pub fn bursts(&self) -> Option<Duration> {
+        self.settings.duration("bursts").filter(|interval| !interval.is_zero())
     }
 
     /// The longest that `converge` goes on after recovery, if not until recovery is due.

@@ -46,6 +46,7 @@ pub struct Traffic {
     timeout: Duration,
     /// The timeout of the patient slots, if there are to be any.
     patient_timeout: Option<Duration>,
+    bursts: Option<Duration>,
     workloads: Vec<Active>,
     client_table: ClientTable,
     script: ClientId,
@@ -73,6 +74,8 @@ struct Login {
 /// The error for an invalid token. Clients then log in again, as etcd's own clients do.
 pub const LOGGED_OUT: &str = "invalid auth token";
 
+/// With `option bursts`, one request in so many is sent between the bursts.
+const STRAGGLER_ONE_IN: u64 = 16;
 /// One slot in so many is patient.
 const PATIENT_ONE_IN: u64 = 4;
 
@@ -171,6 +174,7 @@ impl Traffic {
         Traffic {
             timeout: options.client_timeout(),
             patient_timeout: options.patient_timeout(),
+            bursts: options.bursts(),
             workloads: Vec::new(),
             client_table,
             script,
@@ -193,10 +197,11 @@ impl Traffic {
     ) {
         let index = self.workloads.len();
         let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
+        let timeout = self.timeout_of(&*workload);
         let slots = (0..workload.slots()).map(|slot| {
             let patient = self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0);
             let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
-            Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(self.timeout))
+            Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(timeout))
         });
         let slots: Vec<Slot> = slots.collect();
         let now = context.world.now();
@@ -220,6 +225,10 @@ impl Traffic {
         self.with_workload(index, context, |workload, clients| workload.begin(clients));
     }
 
+    fn timeout_of(&self, workload: &dyn Workload) -> Duration {
+        workload.timeout().map_or(self.timeout, |own| own.min(self.timeout))
+    }
+
     /// Sets the timer for a workload's next request, if it is an open loop.
     fn plan_arrival(&mut self, workload: usize) {
         if let Some(OpenLoop { arrivals, stream, .. }) = &mut self.workloads[workload].open_loop {
@@ -230,11 +239,12 @@ impl Traffic {
 
     /// The slot that sends an open loop's next request.
     fn free_slot(&mut self, workload: usize) -> usize {
+        let timeout = self.timeout_of(&*self.workloads[workload].workload);
         let Active { kind, slots, open_loop, .. } = &mut self.workloads[workload];
         let OpenLoop { idle, streams, .. } = open_loop.as_mut().expect("it has arrivals");
         idle.pop_front().unwrap_or_else(|| {
             let stream = streams.stream(&format!("workload/{workload}/{kind}/{}", slots.len()));
-            slots.push(Slot::new(stream, self.client_table.new_client(), self.timeout));
+            slots.push(Slot::new(stream, self.client_table.new_client(), timeout));
             slots.len() - 1
         })
     }
@@ -614,7 +624,7 @@ impl Traffic {
             pacing: match (open_loop, self.is_measured) {
                 (Some(_), _) => Pacing::Arrivals,
                 (None, true) => Pacing::Schedule,
-                (None, false) => Pacing::Pauses,
+                (None, false) => self.bursts.map_or(Pacing::Pauses, Pacing::Bursts),
             },
         };
         what(workload.as_mut(), &mut session);
@@ -655,6 +665,8 @@ struct Session<'a, 'w> {
 enum Pacing {
     /// Each pauses after an answer. This finds bugs cheaply, but hides stalls from a measurement.
     Pauses,
+    /// The same, but most pauses last until a multiple of this interval.
+    Bursts(Duration),
     /// Each keeps a schedule of its own.
     Schedule,
     /// The workload is an open loop.
@@ -758,9 +770,12 @@ impl Clients for Session<'_, '_> {
         let own = &mut self.slots[slot];
         let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
         let drawn = own.turns.rest(now, mean, drawn);
-        let at = match self.pacing == Pacing::Schedule && !self.is_settling {
-            true => own.schedule.rest(now, mean, drawn),
-            false => now.after(drawn),
+        let at = match self.pacing {
+            Pacing::Schedule if !self.is_settling => own.schedule.rest(now, mean, drawn),
+            Pacing::Bursts(interval) if own.stream.below(STRAGGLER_ONE_IN) > 0 => {
+                Time(now.after(drawn).0.next_multiple_of(interval.as_nanos() as u64))
+            }
+            _ => now.after(drawn),
         };
         self.wake(slot, at);
     }

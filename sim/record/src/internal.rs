@@ -484,6 +484,17 @@ pub struct WalSync {
     pub commit: u64,
 }
 
+/// The beginning or the end of the transfer of a Raft snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotTransfer {
+    /// When.
+    pub at: Time,
+    /// The leader's index.
+    pub sender: MemberIndex,
+    /// Whether the transfer begins. Otherwise it has succeeded or failed.
+    pub begins: bool,
+}
+
 /// All white-box observations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Internals {
@@ -525,9 +536,9 @@ pub struct Internals {
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
     /// Whether the observations were inferred from real servers' WALs, logs and Status responses.
-    /// If so, only `identities`, `ready`, `statuses`, `syncs`, `installs`, `flags`, `committed`,
-    /// and the terms, roles and leaders in `raft` are filled. `committed` may then be missing, or
-    /// end with uncommitted entries.
+    /// If so, only `identities`, `ready`, `statuses`, `syncs`, `installs`, `transfers`, `flags`,
+    /// `committed`, and the terms, roles and leaders in `raft` are filled. `committed` may then be
+    /// missing, or end with uncommitted entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inferred: bool,
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.
@@ -539,6 +550,9 @@ pub struct Internals {
     /// When real servers logged that they had installed a leader's snapshot, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub installs: Vec<(MemberIndex, Time)>,
+    /// When leaders began and ended to send snapshots, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<SnapshotTransfer>,
 }
 
 impl Internals {

@@ -111,6 +111,7 @@ impl Transport for Tap<'_> {
                 let task = Task::Deliver(Box::new(status));
                 return self.world.testbed.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
             }
+            self.world.observer.transfer(self.world.now(), index, true);
         }
         self.wire.on_disk_event(event, node);
     }
@@ -141,10 +142,11 @@ impl Transport for Tap<'_> {
 
     #[inline]
     fn on_input(&mut self, input: &Input, now: Now) {
-        if let Input::SnapshotStatus { peer, .. } = input
-            && self.world.hosts[self.probe.index].crashes_after == Some(*peer)
-        {
-            self.end.get_or_insert(End::Crash);
+        if let Input::SnapshotStatus { peer, .. } = input {
+            self.world.observer.transfer(self.world.now(), self.probe.index, false);
+            if self.world.hosts[self.probe.index].crashes_after == Some(*peer) {
+                self.end.get_or_insert(End::Crash);
+            }
         }
         if self.end.is_none() {
             self.wire.on_input(input, now);

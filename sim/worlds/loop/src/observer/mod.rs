@@ -26,7 +26,7 @@ use detsim_client::convert::{self, decode_conf_change, decode_normal};
 use detsim_record::{
     Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
     MemberIndex, MembershipChange, OpId, PerMember, RaftRole, RaftState, Ready, Repair, Sample,
-    Time, VoteSent,
+    SnapshotTransfer, Time, VoteSent,
 };
 
 use self::ledger::Ledger;
@@ -317,6 +317,11 @@ impl Observer {
     /// Records a transition between kinds of disk jobs.
     pub fn transition(&mut self, transition: DiskTransition) {
         self.internals.transitions.push(transition);
+    }
+
+    /// Records that a leader begins to send a snapshot, or has ended.
+    pub fn transfer(&mut self, at: Time, sender: MemberIndex, begins: bool) {
+        self.internals.transfers.push(SnapshotTransfer { at, sender, begins });
     }
 
     /// Records that a member became ready to serve clients.

@@ -12,7 +12,8 @@ use detsim_kernel::HostId;
 use detsim_kernel::seed::Draw;
 use detsim_language::fault::{LinkQuality, Stall};
 use detsim_record::{
-    Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, StatusSample, Time,
+    Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, SnapshotTransfer,
+    StatusSample, Time,
 };
 use detsim_servers::{Place, add_defaults, log, tls, tool};
 use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
@@ -345,6 +346,11 @@ impl SandboxWorld {
                 monitor.seen.is_removed = true;
             } else if let Some(change) = log::transfer_change(&line) {
                 monitor.seen.transfers += change;
+                self.observer.transfers.push(SnapshotTransfer {
+                    at: now,
+                    sender: member,
+                    begins: change > 0,
+                });
             } else if log::may_tell_role(&line)
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
             {

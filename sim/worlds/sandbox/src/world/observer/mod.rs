@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_hosts::wal::WalReader;
 use detsim_kernel::disk::Disk;
-use detsim_record::{Internals, MemberIndex, RaftState, Ready, StatusSample, Time, WalSync};
+use detsim_record::{
+    Internals, MemberIndex, RaftState, Ready, SnapshotTransfer, StatusSample, Time, WalSync,
+};
 
 use self::raft_log::RaftLog;
 
@@ -38,6 +40,7 @@ pub struct Observer {
     statuses: Vec<StatusSample>,
     syncs: Vec<WalSync>,
     installs: Vec<(MemberIndex, Time)>,
+    pub transfers: Vec<SnapshotTransfer>,
     /// The processes that have served.
     served: BTreeSet<(MemberIndex, u32)>,
 }
@@ -121,6 +124,7 @@ impl Observer {
             statuses: self.statuses,
             syncs: self.syncs,
             installs: self.installs,
+            transfers: self.transfers,
             ..Internals::default()
         }
     }

@@ -23,7 +23,8 @@ use detsim_results::run_summary::RunSummary;
 
 /// The groups of built-in scenarios with which a sweep begins, in this order. The others measure,
 /// need other servers or programs, or simulate hours.
-const GROUPS: [&str; 10] = [
+const GROUPS: [&str; 11] = [
+    "incidents",
     "etcd",
     "lease",
     "snapshot",
@@ -82,9 +83,7 @@ impl Base {
         let is_nemesis =
             |(_, statement): (_, &Statement)| matches!(statement, Statement::Nemesis(_));
         scenarios.retain(|scenario| {
-            scenario.template().is_none()
-                && !scenario.script.statements().any(is_nemesis)
-                && scenario.needs().into_iter().all(can)
+            !scenario.script.statements().any(is_nemesis) && scenario.needs().into_iter().all(can)
         });
         let accepting = |scenario: &Loaded| match accept {
             Some(names) => scenario.drawn(with_option(&scenario.script, "accept", names)),

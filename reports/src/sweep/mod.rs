@@ -4,6 +4,7 @@
 pub mod catalog;
 pub mod code;
 pub mod correlation;
+mod overlaps;
 pub mod requests;
 pub mod results;
 pub mod situations;

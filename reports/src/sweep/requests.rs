@@ -53,17 +53,22 @@ impl Reached {
         }
     }
 
+    /// How many runs reached a cell, with the first of them as a tooltip.
+    pub(super) fn cell(&self, name: &str) -> Cell {
+        match self.0.get(name) {
+            Some((runs, (seed, scenario))) => {
+                Cell::from(*runs).tooltip(format!("{scenario} with seed {seed}"))
+            }
+            None => Cell::from("never").class("rest"),
+        }
+    }
+
     /// The table for a page.
     pub fn section(&self, table: &Table<'_>) -> Markup {
         let endings = table.endings.iter().map(|ending| Column::number(*ending));
         let mut shown = table::Table::new([Column::text("request")].into_iter().chain(endings));
         for request in &table.requests {
-            let cell = |ending: &&str| match self.0.get(&format!("{request}: {ending}")) {
-                Some((runs, (seed, scenario))) => {
-                    Cell::from(*runs).tooltip(format!("{scenario} with seed {seed}"))
-                }
-                None => Cell::from("never").class("rest"),
-            };
+            let cell = |ending: &&str| self.cell(&format!("{request}: {ending}"));
             shown.row([Cell::from(*request)].into_iter().chain(table.endings.iter().map(cell)));
         }
         html! {

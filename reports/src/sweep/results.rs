@@ -19,7 +19,7 @@ pub struct SeedResult {
     pub summary: RunSummary,
     /// The names of the drawn features: `nemesis kill`.
     pub features: Vec<String>,
-    /// The names of the goals that it reached.
+    /// The names of the goals that it reached, of its states, and of those that overlapped.
     pub goals: Vec<String>,
     /// The names of its profiles, each with whether it reached what that exists for.
     #[serde(default)]

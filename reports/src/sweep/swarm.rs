@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::requests;
 use super::results::{FeatureTally, Results};
-use super::{body, code, correlation, counts};
+use super::{body, code, correlation, counts, overlaps};
 use crate::cells;
 use crate::render::html::{document, grouped};
 use crate::render::table::{Cell, Column, Table};
@@ -29,6 +29,8 @@ pub struct CoverageGoal<'a> {
 pub struct CoverageGoals<'a> {
     /// Goals, in display order.
     pub goals: Vec<CoverageGoal<'a>>,
+    /// The states that may overlap, in display order.
+    pub states: Vec<CoverageGoal<'a>>,
     /// Requests, and how each can end.
     pub requested: requests::Table<'a>,
     /// All rules, as `checker/rule`.
@@ -57,6 +59,7 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     if results.repeated > 0 {
         let _ = writeln!(text, "{} of {runs} repeated to check determinism", results.repeated);
     }
+    text.push_str(&overlaps::summary(&results.goals, &coverage.states));
     let reached = reached(results, &coverage.goals);
     let met = reached.iter().filter(|(_, count)| *count > 0).count();
     let _ = writeln!(text, "{met} of {} coverage goals reached", coverage.goals.len());
@@ -134,6 +137,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),
+        "overlaps": BTreeMap::from_iter(overlaps::counts(&results.goals, &coverage.states)),
         "requests": results.requests.counts(),
         "obligations": obligations.by_rule(),
         "rules_that_checked_nothing": obligations.idle(),
@@ -161,6 +165,7 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     let own = html! {
         (super::situations::section(&results.runs))
         (correlation::section(&results.traits))
+        (overlaps::section(&results.goals, &coverage.states))
         @if let Some(lines) = &results.code { (code::section(lines)) }
         section { details {
             summary { "Coverage: goals, features and requests" }
@@ -291,6 +296,21 @@ mod tests {
         assert_eq!(line["goals"]["split-vote"], 2);
         assert_eq!(line["goals_never_reached"], serde_json::json!(["torn-tail"]));
         assert_eq!(line["signatures"]["linearizability/stale-read"], 1);
+    }
+
+    #[test]
+    fn pairs_of_states_are_counted_and_those_that_never_met_are_named() {
+        let states = ["a", "b", "c"].map(|name| CoverageGoal { name, meaning: "" }).into();
+        let coverage = CoverageGoals { states, ..coverage() };
+        let goals = Vec::from(["a", "b", "c", "a+c"].map(str::to_owned));
+        let runs =
+            swept().into_iter().map(|run| SeedResult { goals: goals.clone(), ..run }).collect();
+        let lines = "1 of 3 pairs of states overlapped during writes\n  never: a+b, b+c\n";
+        assert!(summary(&runs, &coverage).contains(lines));
+        assert_eq!(
+            json(&runs, &coverage)["overlaps"],
+            serde_json::json!({"a+b": 0, "a+c": 3, "b+c": 0})
+        );
     }
 
     #[test]

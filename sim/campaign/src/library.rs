@@ -23,6 +23,7 @@ use detsim::language::choices::Template;
 use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::{Options, Registry};
 use detsim::swarm::profiles::SwarmProfile;
+use detsim::swarm::replaced::successor;
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -321,6 +322,9 @@ impl Library {
         }
         if path.is_dir() {
             return Err(Usage(format!("the folder {selected} has no file named *.scenario")));
+        }
+        if let Some(now) = name_of(selected).strip_prefix("profiles/").and_then(successor) {
+            return Err(Usage(format!("`{selected}` no longer exists: use `{now}` in its place")));
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);

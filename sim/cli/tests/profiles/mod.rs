@@ -67,3 +67,15 @@ fn an_app_in_a_later_alternative_needs_consent_too() {
     workdir.write("p", "# World: process\ncluster n1\neither heal\nor app a cmd=true\n");
     workdir.check("run p", 2, &["--world process"]);
 }
+
+#[test]
+fn a_profile_that_is_gone_names_what_replaces_it() {
+    let workdir = Workdir::new("replaced-profiles");
+    for (former, now) in [
+        ("profiles/faults/disk-errors", "profiles/disks"),
+        ("profiles/a-long-tail-is-overwritten", "incidents/a-long-tail-is-overwritten"),
+    ] {
+        workdir.check(&format!("sweep {former}"), 2, &[&format!("use `{now}`")]);
+        workdir.check(&format!("sweep {now} --dry-run"), 0, &["check all"]);
+    }
+}

@@ -11,7 +11,7 @@ use detsim::swarm::{LONG, Swarm};
 use detsim_record::Verdict;
 
 /// Each profile at least once.
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 200;
 
 /// Rules that must check something in 80 % of the seeds whose script has these words.
 const USUAL: [(&str, &str); 7] = [

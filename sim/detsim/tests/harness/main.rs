@@ -16,4 +16,5 @@ mod registry;
 mod runs;
 mod short_profiles;
 mod shrinking;
+mod states;
 mod subjects;

@@ -268,5 +268,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [4_209_312_880, 2_863_793_063]);
+    assert_eq!([long, short], [835_307_504, 1_071_576_717]);
 }

@@ -4,7 +4,7 @@ use detsim::capability::Capabilities;
 use detsim::loop_world;
 use detsim::run::{Setup, run};
 use detsim::swarm::profiles::SwarmProfile;
-use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals};
+use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals, states};
 use detsim_record::Verdict;
 
 /// A profile that needs more of its seeds than this for its goal wastes them.
@@ -26,7 +26,8 @@ fn each_reaches_its_goal(scale: &'static Scale) {
                 record.reason,
                 record.findings
             );
-            goals::reached(&record).iter().any(|(goal, _)| Some(*goal) == profile.subject.goal)
+            let goals = goals::reached(&record).into_iter().map(|(goal, _)| goal.to_owned());
+            goals.chain(states::overlaps(&record)).any(|goal| Some(&*goal) == profile.subject.goal)
         })
     };
     // Some need real servers. A sweep of those counts how often each profile reaches its subject.

@@ -23,6 +23,7 @@ use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
+use detsim::swarm::states::{STATES, overlaps};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::job::{Job, Keep, run_in, run_within};
 use detsim_campaign::library::{Form, Loaded};
@@ -363,6 +364,7 @@ fn sweep_one(
         context.replay_command(&apps::as_file(job.scenario, profile), &record, choice);
     let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
     swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
+    swept.goals.extend(overlaps(&record));
     swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
     swept.obligations = Counts::of(&record);
     let reached = |(name, subject): (String, Subject)| {
@@ -381,9 +383,11 @@ fn has_reached(
 ) -> Option<bool> {
     let by_function = || suite.meter.as_ref()?.has_entered(lines, subject.enters.as_ref()?);
     let by_goal = || {
-        let goal = goals::GOALS.iter().find(|it| Some(it.name) == subject.goal)?;
-        let is_visible = goal.needs.iter().all(|need| suite.swarm.capabilities.has(*need));
-        is_visible.then(|| goals.iter().any(|it| it == goal.name))
+        let states = STATES.iter().map(|state| (state.name, state.needs));
+        let mut all = goals::GOALS.iter().map(|goal| (goal.name, goal.needs)).chain(states);
+        let (name, needs) = all.find(|(name, _)| Some(*name) == subject.goal)?;
+        let is_visible = needs.iter().all(|need| suite.swarm.capabilities.has(*need));
+        is_visible.then(|| goals.iter().any(|it| it == name))
     };
     by_function().or_else(by_goal)
 }
@@ -392,6 +396,7 @@ fn has_reached(
 fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
     let goals = goals.map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+    let states = STATES.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
     let rules = Checker::ALL
         .iter()
         // No generated scenario has an application.
@@ -403,6 +408,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         .map(|(checker, rule)| format!("{}/{}", checker.name(), rule.name()));
     CoverageGoals {
         goals: goals.collect(),
+        states: states.map(|it| CoverageGoal { name: it.name, meaning: it.meaning }).collect(),
         requested: request_table(),
         rules: rules.collect(),
         left_out: Vec::new(),

@@ -9,7 +9,8 @@ use super::Swarm;
 use super::fit::Stage;
 use super::profiles::{ProfileLines, add_flag};
 
-/// The durations of a part's faults are meant for this election timeout, or a shorter one.
+/// The durations of a part's faults are meant for this election timeout. With another, they last
+/// between half and twice as long.
 const ELECTION_MS: u64 = 500;
 /// How long a procedure waits for an answer that it depends on, whatever the clients' timeout is.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -17,10 +18,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 impl Swarm {
     /// Fits combined parts to their cluster, and to what a seed may cost.
     pub(super) fn adapt(&self, given: &mut ProfileLines, stage: &Stage, election_ms: u64) {
-        for nemesis in given.nemeses.iter_mut().filter(|_| election_ms > ELECTION_MS) {
+        let halves = (election_ms * 2).div_ceil(ELECTION_MS).min(4) as u32;
+        for nemesis in &mut given.nemeses {
             for (_, value) in nemesis.settings.0.iter_mut().filter(|it| it.0 == "for") {
                 if let Value::Span(low, high) = *value {
-                    *value = Value::Span(low * 2, high * 2);
+                    *value = Value::Span(low * halves / 2, high * halves / 2);
                 }
             }
         }
@@ -28,7 +30,11 @@ impl Swarm {
             given.nemeses.drain(..).filter_map(|it| self.fit_stage(it, stage)).collect();
         let work = stage.members as u64 * stage.phase.as_millis() as u64;
         limit_rates(&mut given.workloads, self.scale.requests * 1_000 / work.max(1));
-        given.procedure.iter_mut().for_each(|it| complete(it, stage.flags));
+        given
+            .procedure
+            .iter_mut()
+            .chain(&mut given.requests)
+            .for_each(|it| complete(it, stage.flags));
         if !given.procedure.is_empty() && given.has_fault_phase() {
             // The faults would otherwise excuse, or even mend, what the procedure has broken.
             given.procedure.extend([Statement::Settle, Statement::Converge { within: None }]);

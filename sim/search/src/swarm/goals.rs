@@ -14,9 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::capability::Capability;
-use detsim_record::{
-    Body, Call, Command, Leadership, Operation, Outcome, RaftRole, RunRecord, Time,
-};
+use detsim_record::{Body, Call, Command, Leadership, Operation, Outcome, RunRecord, Time};
 use detsim_spec::exits;
 
 use self::evidence::Evidence;
@@ -57,9 +55,23 @@ const fn goal(
     Goal { name, meaning, needs: &[], moment }
 }
 
+/// The goals of 0.2.0 that a state has replaced. Profiles may still name them.
+pub(super) const COVERED: [(&str, &str); 11] = [
+    ("compaction-in-cut", "compaction"),
+    ("conf-change", "membership-change"),
+    ("defragmented", "defragmentation"),
+    ("entries-overwritten", "uncommitted-tail"),
+    ("hung-leader-replaced", "disk-fault"),
+    ("leader-changed-in-cut", "minority-leader"),
+    ("leader-stepped-down", "minority-leader"),
+    ("log-applied-again", "restart"),
+    ("pre-vote-failed", "election"),
+    ("snapshot-installed", "snapshot-transfer"),
+    ("watched-across-snapshot", "snapshot-transfer"),
+];
+
 /// All goals.
 pub const GOALS: &[Goal] = &[
-    goal("leader-changed-in-cut", "a leader was elected while a link was cut", leader_in_cut),
     goal("two-leaders", "two members acted as leader at once, in different terms", two_leaders),
     goal(
         "stale-leader-asked",
@@ -68,26 +80,12 @@ pub const GOALS: &[Goal] = &[
     ),
     goal("stale-leader-wrote", "a client wrote through a deposed leader", stale_write),
     goal("split-vote", "two members campaigned in a term that nobody won", split_vote).inside(),
-    goal("pre-vote-failed", "a member lost a pre-vote", pre_vote_failed),
-    goal("leader-stepped-down", "a leader stepped down without seeing a later term", stepped_down),
-    goal("hung-leader-replaced", "a leader whose disk hung was replaced", hung_leader)
-        .needing(&[Capability::DiskFaults]),
-    goal(
-        "entries-overwritten",
-        "a new leader overwrote entries in a member's raft log",
-        overwritten,
-    )
-    .inside(),
     goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all)
         .needing(&[Capability::PowerLoss]),
     goal("entries-lost-at-restart", "a member restarted with a shorter raft log", lost_at_restart)
         .inside(),
     goal("torn-tail-repaired", "a member truncated the torn tail of its log", torn_tail).inside(),
-    goal("log-applied-again", "a member that restarted applied entries again", applied_again)
-        .inside(),
-    goal("snapshot-installed", "a member caught up by installing a snapshot", installed).inside(),
     goal("disk-ended-a-member", "a member exited because its disk failed", disk_ended),
-    goal("conf-change", "the configuration changed", conf_change).simulated(),
     goal(
         "conf-changes-in-succession",
         "a configuration change was requested while another was pending",
@@ -107,8 +105,6 @@ pub const GOALS: &[Goal] = &[
     goal("read-compacted", "a read asked for a revision that was compacted", read_compacted),
     goal("read-future", "a read asked for a future revision", read_future),
     goal("compaction-met-watch", "a watch was canceled by a compaction", compaction_met_watch),
-    goal("compaction-in-cut", "a compaction was committed while a link was cut", compaction_in_cut)
-        .simulated(),
     goal("watch-fragmented", "the events of a revision came in fragments", watch_fragmented),
     goal("compacted-by-itself", "the leader compacted history automatically", compacts_itself)
         .simulated(),
@@ -181,12 +177,6 @@ pub const GOALS: &[Goal] = &[
     goal("messages-reordered", "a raft message overtook another", subjects::messages_reordered)
         .inside(),
     goal(
-        "watched-across-snapshot",
-        "a member with open watches installed a snapshot",
-        subjects::watched_across_snapshot,
-    )
-    .inside(),
-    goal(
         "lease-checkpointed",
         "a leader checkpointed the remaining TTL of leases",
         subjects::lease_checkpointed,
@@ -224,7 +214,6 @@ pub const GOALS: &[Goal] = &[
         subjects::overloaded,
     )
     .inside(),
-    goal("defragmented", "a member defragmented its database", subjects::defragmented),
     goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).simulated(),
     goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
         .inside(),
@@ -274,10 +263,6 @@ pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
 }
 
-fn leader_in_cut(it: &Evidence<'_>) -> Option<Time> {
-    it.leaderships.iter().map(|leadership| leadership.from).find(|from| it.has_cut(*from))
-}
-
 fn two_leaders(it: &Evidence<'_>) -> Option<Time> {
     it.succession(|old, new| old.holds(new.from))
 }
@@ -308,28 +293,6 @@ fn split_vote(it: &Evidence<'_>) -> Option<Time> {
     split.map(|vote| vote.at)
 }
 
-fn pre_vote_failed(it: &Evidence<'_>) -> Option<Time> {
-    it.raft_step(|before, after| {
-        (before.role, after.role) == (RaftRole::PreCandidate, RaftRole::Follower)
-            && before.term == after.term
-    })
-}
-
-fn stepped_down(it: &Evidence<'_>) -> Option<Time> {
-    it.raft_step(|before, after| {
-        (before.role, after.role) == (RaftRole::Leader, RaftRole::Follower)
-            && before.term == after.term
-    })
-}
-
-fn hung_leader(it: &Evidence<'_>) -> Option<Time> {
-    it.succession(|old, new| new.member != old.member && it.is_hung(old.member, new.from))
-}
-
-fn overwritten(it: &Evidence<'_>) -> Option<Time> {
-    it.raft_step(|before, after| after.last_index < before.last_index)
-}
-
 fn power_loss_of_all(evidence: &Evidence<'_>) -> Option<Time> {
     let losses = &evidence.facts().processes.power_losses;
     let mut instants = losses.chunk_by(|(at, _), (next, _)| at == next);
@@ -345,25 +308,8 @@ fn torn_tail(it: &Evidence<'_>) -> Option<Time> {
     it.run.internals.repairs.first().map(|repair| repair.at)
 }
 
-fn applied_again(it: &Evidence<'_>) -> Option<Time> {
-    it.application(|before, after| {
-        after.incarnation > before.incarnation && after.index <= before.index
-    })
-}
-
-fn installed(it: &Evidence<'_>) -> Option<Time> {
-    it.application(|before, after| {
-        after.incarnation == before.incarnation && after.index > before.index + 1
-    })
-}
-
 fn disk_ended(it: &Evidence<'_>) -> Option<Time> {
     Some(it.run.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
-}
-
-fn conf_change(it: &Evidence<'_>) -> Option<Time> {
-    // Skip the bootstrap entries of term 1, which add the initial members.
-    it.commit(|entry| matches!(entry.command, Command::ConfChange { .. }) && entry.term > 1)
 }
 
 fn changes_in_succession(it: &Evidence<'_>) -> Option<Time> {
@@ -477,12 +423,6 @@ fn read_future(it: &Evidence<'_>) -> Option<Time> {
 
 fn compaction_met_watch(it: &Evidence<'_>) -> Option<Time> {
     it.watch_message(|message| message.canceled && message.compact_revision > 0)
-}
-
-fn compaction_in_cut(it: &Evidence<'_>) -> Option<Time> {
-    it.commit(|entry| {
-        matches!(entry.command, Command::Client(Call::Compact { .. })) && it.has_cut(entry.at)
-    })
 }
 
 fn watch_fragmented(it: &Evidence<'_>) -> Option<Time> {

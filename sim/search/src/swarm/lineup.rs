@@ -1,9 +1,8 @@
 //! Decides which built-in profiles a seed combines. This depends only on the seed and the scale.
 //!
-//! Seeds take the procedures in turn. The other parts are chosen so that each gets its share of the
-//! seeds, and meets each other part with which it is compatible.
-
-use std::collections::BTreeMap;
+//! Most seeds are plain chaos: three or five members, on which several families of faults act at
+//! once. The others begin with a scripted procedure, or have another size. Procedures and workloads
+//! take turns, so that each meets each. Every feature is drawn independently of the others.
 
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::choices::Pairs;
@@ -11,18 +10,34 @@ use detsim_language::choices::Pairs;
 use super::Scale;
 use super::profiles::{Part, SwarmProfile};
 
-/// So many consecutive seeds draw every procedure.
-const ROTATION: usize = 50;
-/// How many of them run a whole profile. Those are dear, and take these turns one after another.
-const WHOLE: usize = 3;
+/// What a seed is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// Overlapping faults on three or five members.
+    Chaos,
+    /// One family of faults on a cluster of another size.
+    OtherSize,
+    /// A scripted procedure, and then one family of faults.
+    Procedure,
+    /// An expensive profile that is combined with no other.
+    Whole,
+}
+
+/// The kinds of consecutive seeds.
+const ROTATION: [Kind; 25] = {
+    use Kind::{Chaos, OtherSize, Procedure, Whole};
+    [
+        Chaos, Procedure, Chaos, Procedure, Chaos, OtherSize, Chaos, Procedure, Chaos, Procedure,
+        Chaos, Procedure, Chaos, Whole, Chaos, Chaos, Chaos, Procedure, Chaos, OtherSize, Chaos,
+        Procedure, Chaos, Procedure, Chaos,
+    ]
+};
 /// Pairs are covered within so many seeds, and then anew.
 const SERIES: u64 = 500;
-/// The same for a profile that the user has named, which gets every seed.
+/// The same for the choices within a profile that is drawn without regard to the others.
 const OWN_SERIES: u64 = 32;
-/// The parts that are chosen after the procedure, each with the turns of a seed that has none. Such
-/// a seed draws from all workloads or nemeses.
-const LATER: [(Part, u32); 4] =
-    [(Part::Start, 0), (Part::Feature, 14), (Part::Faults, 5), (Part::Workload, 3)];
+/// A feature's `turns=` counts in how many of so many seeds it is drawn.
+const FEATURE_TURNS: u64 = 40;
 
 /// A profile, and which of its scripts a seed gets: see `Template::of_series`.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +49,7 @@ pub struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// A seed's turn with a profile that gets every seed.
+    /// A seed's turn with a profile that any seed may get.
     pub fn alone(profile: &'a SwarmProfile, seed: u64) -> Turn<'a> {
         let series = seed.wrapping_sub(1) / OWN_SERIES;
         let nth = seed.wrapping_sub(1) % OWN_SERIES;
@@ -43,105 +58,115 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// The profiles of a seed, of which earlier ones take precedence, and its number of members.
+/// What a seed combines.
 #[derive(Debug, Default)]
 pub struct Lineup<'a> {
+    /// Its profiles other than faults. Earlier ones take precedence.
     pub turns: Vec<Turn<'a>>,
     pub members: usize,
+    /// The families of faults, in the order in which it tries them. A world may lack some.
+    pub families: Vec<&'a SwarmProfile>,
+    /// How many of them act at the same time.
+    pub overlapping: usize,
 }
 
-/// A scale's profiles, with what follows from them. Each is known by its index.
-#[derive(Debug)]
-pub struct Catalog {
-    pub profiles: Vec<SwarmProfile>,
-    /// For each seed of a rotation, the profiles that take turns in it. Empty for no procedure.
-    rotation: Vec<Vec<usize>>,
-    /// For each profile, a bit for each one with which it is compatible.
-    compatible: Vec<u128>,
-}
+impl<'a> Lineup<'a> {
+    /// The lineup of a seed.
+    pub fn of(seed: u64, scale: &'a Scale) -> Lineup<'a> {
+        let series = seed.wrapping_sub(1) / SERIES;
+        let nth = seed.wrapping_sub(1) % SERIES;
+        let kind = |row: u64| ROTATION[row as usize % ROTATION.len()];
+        let pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
+        let mut rota = Rota { scale, pairs, series };
+        let mut lineup = (0..=nth).fold(Lineup::default(), |_, row| rota.next(kind(row)));
 
-impl Catalog {
-    pub fn new(profiles: Vec<SwarmProfile>) -> Catalog {
-        assert!(profiles.len() <= u128::BITS as usize, "combine profiles instead of adding more");
-        let of = |part| Vec::from_iter((0..profiles.len()).filter(|it| profiles[*it].part == part));
-        let mut by_turns = BTreeMap::from([(WHOLE, vec![of(None)])]);
-        let mut free = ROTATION - WHOLE;
-        for index in of(Some(Part::Procedure)) {
-            let turns = profiles[index].turns as usize;
-            by_turns.entry(turns).or_default().push(vec![index]);
-            free = free.checked_sub(turns).expect("the procedures fit into a rotation");
-        }
-        by_turns.entry(free).or_default().push(Vec::new());
-        // Each has its turns at equal distances, so a short sweep gets a fair mixture.
-        let mut placed = Vec::new();
-        for (turns, slots) in by_turns {
-            let count = turns * slots.len();
-            placed.extend(
-                (0..count)
-                    .map(|at| ((2 * at + 1) * 500_000 / count, slots[at % slots.len()].clone())),
-            );
-        }
-        placed.sort();
-        let bits = |one: &SwarmProfile| {
-            let others = profiles.iter().enumerate();
-            others.map(|(at, other)| u128::from(one.admits(other) && other.admits(one)) << at).sum()
-        };
-        let compatible = profiles.iter().map(bits).collect();
-        Catalog { rotation: placed.into_iter().map(|it| it.1).collect(), compatible, profiles }
-    }
-}
-
-/// The lineup of a seed.
-pub fn of(seed: u64, scale: &Scale) -> Lineup<'_> {
-    let series = seed.wrapping_sub(1) / SERIES;
-    let nth = seed.wrapping_sub(1) % SERIES;
-    let mut pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
-    (0..nth).for_each(|row| _ = next(scale, &mut pairs, series, row));
-    next(scale, &mut pairs, series, nth)
-}
-
-fn next<'a>(scale: &'a Scale, pairs: &mut Pairs, series: u64, row: u64) -> Lineup<'a> {
-    let Catalog { profiles, rotation, compatible } = &*scale.catalog;
-    // Numbers beyond the profiles stand for the lack of each part, and then for the sizes.
-    let no_part = profiles.len();
-    let sizes = profiles.len() + LATER.len();
-    pairs.next_row();
-    let turn = |pairs: &Pairs, index: usize| {
-        let profile = &profiles[index];
-        let nth = pairs.count(index) - 1;
-        // The offset keeps the size from following a choice with as many alternatives.
-        let size = (nth + nth / 4) as usize % profile.sizes.len();
-        Turn { profile, series, nth, size }
-    };
-    let mut lineup = Lineup::default();
-    let mut open = u128::MAX;
-    let first = Vec::from_iter(rotation[row as usize % ROTATION].iter().map(|it| (*it, 1)));
-    if first.is_empty() {
-        let all = scale.sizes.iter().map(|(turns, size)| (sizes + size, *turns));
-        lineup.members = pairs.choose(&Vec::from_iter(all)) - sizes;
-    } else {
-        let index = pairs.choose(&first);
-        let turn = turn(pairs, index);
-        (lineup.members, open) = (turn.profile.sizes[turn.size], compatible[index]);
-        lineup.turns.push(turn);
-    }
-    for (nth, (part, without)) in LATER.into_iter().enumerate().skip(usize::from(first.is_empty()))
-    {
-        let mut all = Vec::new();
-        for (index, it) in profiles.iter().enumerate() {
-            if open >> index & 1 == 1 && it.part == Some(part) && it.sizes[0] <= lineup.members {
-                all.push((index, it.turns));
+        let streams = Streams::new(seed);
+        // Of two features that exclude each other, the rarer one wins.
+        let mut features = Vec::from_iter(scale.parts(Part::Feature));
+        features.sort_by_key(|feature| feature.turns);
+        for feature in features {
+            let lot =
+                streams.stream(&format!("swarm/feature/{}", feature.name)).below(FEATURE_TURNS);
+            if lot < feature.turns.into() && lineup.admits(feature) {
+                lineup.turns.push(Turn::alone(feature, seed));
             }
         }
-        if all.is_empty() {
-            continue;
+
+        let mut stream = streams.stream("swarm/families");
+        lineup.overlapping = match kind(nth) {
+            Kind::Chaos => *stream.pick(&[2, 3]),
+            Kind::OtherSize | Kind::Procedure => 1,
+            Kind::Whole => 0,
+        };
+        let families = scale.parts(Part::Faults).filter(|family| family.sizes[0] <= lineup.members);
+        let mut left = Vec::from_iter(families.map(|family| (family.turns.into(), family)));
+        while !left.is_empty() {
+            let next = *stream.weigh(&left);
+            left.retain(|(_, family)| family.name != next.name);
+            lineup.families.push(next);
         }
-        all.extend((without > 0).then_some((no_part + nth, without)));
-        let index = pairs.choose(&all);
-        if index < no_part {
-            lineup.turns.push(turn(pairs, index));
-            open &= compatible[index];
-        }
+        lineup
     }
-    lineup
+
+    /// Whether a profile fits those that it has so far.
+    fn admits(&self, other: &SwarmProfile) -> bool {
+        (self.members == 0 || other.sizes[0] <= self.members)
+            && self
+                .turns
+                .iter()
+                .all(|turn| turn.profile.admits(other) && other.admits(turn.profile))
+    }
+}
+
+/// Hands out the procedures, starts and workloads to the seeds of a series.
+struct Rota<'a> {
+    scale: &'a Scale,
+    /// It numbers the scale's profiles by their indices. The next number stands for no start, and
+    /// those after it for the sizes.
+    pairs: Pairs,
+    series: u64,
+}
+
+impl<'a> Rota<'a> {
+    fn next(&mut self, kind: Kind) -> Lineup<'a> {
+        let no_start = self.scale.profiles.len();
+        let mut lineup = Lineup::default();
+        self.pairs.next_row();
+        match kind {
+            Kind::Whole => self.add(&mut lineup, None, None),
+            Kind::Procedure => {
+                self.add(&mut lineup, Some(Part::Procedure), None);
+                self.add(&mut lineup, Some(Part::Start), Some((no_start, 1)));
+            }
+            Kind::Chaos | Kind::OtherSize => {
+                let sizes =
+                    if kind == Kind::Chaos { self.scale.sizes } else { self.scale.other_sizes };
+                let sizes =
+                    Vec::from_iter(sizes.iter().map(|(turns, size)| (no_start + size, *turns)));
+                lineup.members = self.pairs.choose(&sizes) - no_start;
+            }
+        }
+        self.add(&mut lineup, Some(Part::Workload), None);
+        lineup
+    }
+
+    /// Adds the part whose turn it is. `none` has the number and the turns of adding nothing.
+    fn add(&mut self, lineup: &mut Lineup<'a>, part: Option<Part>, none: Option<(usize, u32)>) {
+        let all = self.scale.profiles().enumerate();
+        let fitting = all.filter(|(_, profile)| profile.part == part && lineup.admits(profile));
+        let mut candidates = Vec::from_iter(fitting.map(|(index, profile)| (index, profile.turns)));
+        if candidates.is_empty() {
+            return;
+        }
+        candidates.extend(none);
+        let index = self.pairs.choose(&candidates);
+        let Some(profile) = self.scale.profiles.get(index) else { return };
+        let nth = self.pairs.count(index) - 1;
+        // The offset keeps the size from following a choice with as many alternatives.
+        let size = (nth + nth / 4) as usize % profile.sizes.len();
+        if lineup.members == 0 {
+            lineup.members = profile.sizes[size];
+        }
+        lineup.turns.push(Turn { profile, series: self.series, nth, size });
+    }
 }

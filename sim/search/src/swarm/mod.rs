@@ -14,7 +14,9 @@ mod limits;
 mod lineup;
 pub mod profiles;
 mod ranges;
+pub mod replaced;
 mod scale;
+pub mod states;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -52,6 +54,8 @@ const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::fr
 /// Workloads that are not drawn like the others: `auth` needs the lines of a profile before it,
 /// `kv` is only for measurements, and `monitor` needs links that carry bytes.
 const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
+/// How many choices of a family of faults are tried before a seed takes the next family.
+const FAMILY_ATTEMPTS: u64 = 8;
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
 /// The share of 10,000 seeds with `option production`, among those whose profile allows it. That
@@ -81,7 +85,8 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("compaction-batch-limit", &["10", "100", "1000"]),
     ("compat-version", &["3.6"]),
     ("corrupt-check-time", &["1s", "10s"]),
-    ("feature-gates", &["InitialCorruptCheck=true", "CompactHashCheck=true", ALL_CHECKS]),
+    // With the initial check, a member that restarts during a partition misses the other faults.
+    ("feature-gates", &[HASH_CHECK, HASH_CHECK, "InitialCorruptCheck=false", ALL_CHECKS]),
     ("initial-election-tick-advance", &["false"]),
     ("max-request-bytes", &["98304"]),
     ("max-snapshots", &["1", "2"]),
@@ -93,6 +98,7 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("watch-progress-notify-interval", &["100ms", "1s"]),
 ];
 
+const HASH_CHECK: &str = "CompactHashCheck=true";
 const ALL_CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
 
 /// The scenario generated from a seed.
@@ -150,7 +156,7 @@ impl Swarm {
     /// the world can run them.
     pub fn draw(&self, seed: u64) -> Drawn {
         let streams = &Streams::new(seed);
-        let Lineup { turns, members } = lineup::of(seed, self.scale);
+        let Lineup { turns, members, families, overlapping } = Lineup::of(seed, self.scale);
         let mut given = ProfileLines { members: names(1..=members), ..ProfileLines::default() };
         let mut profiles = Vec::new();
         for turn in turns {
@@ -161,7 +167,31 @@ impl Swarm {
                 profiles.push(turn.profile);
             }
         }
+        let possible =
+            families.into_iter().filter_map(|it| Some((it, self.faults_of(it, seed, &given)?)));
+        for (family, lines) in Vec::from_iter(possible.take(overlapping)) {
+            given.combine(lines);
+            profiles.push(family);
+        }
         self.complete(seed, streams, &profiles, given)
+    }
+
+    /// Nemeses of a family that the world has, and that the other parts allow. `None` if the
+    /// family's first choices have none.
+    fn faults_of(
+        &self,
+        family: &SwarmProfile,
+        seed: u64,
+        given: &ProfileLines,
+    ) -> Option<ProfileLines> {
+        let stage = Stage { members: given.members.len(), flags: &given.flags, phase: self.faults };
+        let is_possible = |nemesis: &Named| {
+            !given.without.contains(&&*nemesis.kind)
+                && self.fit_stage(nemesis.clone(), &stage).is_some()
+        };
+        let attempts = (0..FAMILY_ATTEMPTS).filter(|_| given.has_fault_phase());
+        let mut choices = attempts.map(|nth| Turn::alone(family, seed.wrapping_add(nth)).expand());
+        self.fit_profile(choices.find(|lines| lines.nemeses.iter().all(is_possible))?).ok()
     }
 
     /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
@@ -490,9 +520,10 @@ fn option(name: &str, value: Value) -> Statement {
 
 fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     let mut options = timing.options();
-    if scale.has_patient_clients {
-        let timeout = deadlines::patient_timeout(Duration::from_millis(timing.election_ms));
-        options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
+    let timeout = deadlines::patient_timeout(Duration::from_millis(timing.election_ms));
+    options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout.min(scale.patience))));
+    if let Some(ms) = *streams.stream("swarm/bursts").pick(scale.bursts_ms) {
+        options.0.push(("bursts".to_owned(), Value::Duration(Duration::from_millis(ms))));
     }
     if let Some(linger) = *streams.stream("swarm/linger").weigh(scale.lingers) {
         options.0.push(("linger".to_owned(), Value::Duration(linger)));

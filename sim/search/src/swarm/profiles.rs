@@ -22,9 +22,11 @@ use detsim_language::value::{Value, meant};
 use detsim_language::{Problem, Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::apps::Baseline;
-use super::goals::GOALS;
+use super::goals::{COVERED, GOALS};
 use super::lineup::Turn;
 use super::names;
+use super::replaced::successor;
+use super::states::STATES;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -52,9 +54,9 @@ pub enum Part {
     Start,
     /// An operator's steps or a scripted incident, before the fault phase.
     Procedure,
-    /// A feature of etcd, with the settings that make it act within a short run.
+    /// A property of the cluster, or something that its operators do during the faults.
     Feature,
-    /// The nemeses of the fault phase.
+    /// One family of nemeses.
     Faults,
     /// The requests of the fault phase.
     Workload,
@@ -71,7 +73,7 @@ const PARTS: [(&str, Part); 5] = [
 /// What a profile is meant to reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// A coverage goal.
+    /// A coverage goal or a state.
     pub goal: Option<&'static str>,
     /// The end of the name of a Go function that a real etcd is meant to enter.
     pub enters: Option<String>,
@@ -216,7 +218,6 @@ impl SwarmProfile {
         let conflicts =
             |(flag, values)| other.flags.get(flag).is_some_and(|it| it.is_disjoint(values));
         self.part.is_some()
-            && self.part != other.part
             && !self.without.iter().any(excludes)
             && !self.flags.iter().any(conflicts)
     }
@@ -228,8 +229,9 @@ impl SwarmProfile {
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
-                self.subject.goal =
-                    Some(known("coverage goal", goal, GOALS.iter().map(|it| it.name))?);
+                let goal = meant(&COVERED, goal).unwrap_or(goal);
+                let all = GOALS.iter().map(|it| it.name).chain(STATES.iter().map(|it| it.name));
+                self.subject.goal = Some(known("coverage goal", goal, all)?);
             }
             Some(("without", list)) => {
                 let parts = FILES
@@ -238,7 +240,7 @@ impl SwarmProfile {
                     .chain(PARTS.map(|it| it.0));
                 let nemeses =
                     VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]).chain(parts);
-                for name in list.split(',') {
+                for name in list.split(',').filter(|name| successor(name).is_none()) {
                     match known("nemesis", name, nemeses.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
                         nemesis => self.without.push(nemesis),
@@ -312,7 +314,11 @@ impl ProfileLines {
             .nemeses
             .retain(|new| new.kind == "calls" || self.nemeses.iter().all(|it| it.kind != new.kind));
         self.workloads.retain(|own| {
-            own.settings.has("prefix") || other.workloads.iter().all(|new| new.kind != own.kind)
+            let prefix = own.settings.text("prefix");
+            other
+                .workloads
+                .iter()
+                .all(|new| new.kind != own.kind || new.settings.text("prefix") != prefix)
         });
         other.flags.into_iter().for_each(|flag| add_flag(&mut self.flags, flag));
         self.options.splice(..0, other.options);
@@ -387,6 +393,7 @@ impl ProfileLines {
             Statement::Nemesis(named) => self.nemeses.push(named),
             Statement::Run(time) => self.faults = Some(time),
             Statement::App { .. } => self.apps.push(statement),
+            _ if part == Some(Part::Feature) => self.requests.push(statement),
             _ if !self.apps.is_empty() && !ends_faults(&statement) => self.requests.push(statement),
             other => self.acts.push(other),
         }
@@ -426,6 +433,7 @@ fn validate(
             }
             Statement::Do(Action::Start(start))
                 if !given.is_set_up()
+                    && part != Some(Part::Feature)
                     && given.procedure.is_empty()
                     && (given.apps.is_empty() || start.targets.contains(&Target::All)) =>
             {

@@ -4,8 +4,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::lineup::Catalog;
-use super::profiles::{SwarmProfile, built_in};
+use super::profiles::{Part, SwarmProfile, built_in};
 
 /// The tables from which scenarios are drawn.
 #[derive(Debug)]
@@ -26,9 +25,11 @@ pub struct Scale {
     /// The share of 10,000 seeds in which real servers are scraped, and get varied HTTP.
     pub(super) http_per_10k: u32,
     /// The built-in profiles.
-    pub(super) catalog: LazyLock<Catalog>,
-    /// How many members a seed without a procedure has, by weight.
+    pub(super) profiles: LazyLock<Vec<SwarmProfile>>,
+    /// How many members a seed of plain chaos has, by weight.
     pub(super) sizes: &'static [(u32, usize)],
+    /// The same for the other seeds without a procedure.
+    pub(super) other_sizes: &'static [(u32, usize)],
     /// How many workloads, by weight.
     pub(super) workloads: &'static [(u64, usize)],
     /// Heartbeat intervals and election timeouts in heartbeats; etcd refuses fewer than 5.
@@ -38,8 +39,11 @@ pub struct Scale {
     pub(super) usual_one_in: u64,
     /// Client timeouts in milliseconds.
     pub(super) timeouts_ms: &'static [u64],
-    /// Whether some clients wait until an answer is overdue.
-    pub(super) has_patient_clients: bool,
+    /// Some clients wait until an answer is overdue, but no longer than this.
+    pub(super) patience: Duration,
+    /// The option `bursts` in milliseconds. A real server handles requests that arrive together at
+    /// a fraction of the cost.
+    pub(super) bursts_ms: &'static [Option<u64>],
     /// Flags that every seed has, with their values.
     pub(super) flags: &'static [(&'static str, &'static [&'static str])],
     /// Flags that half of the seeds have, beside those of all scales.
@@ -53,7 +57,12 @@ pub struct Scale {
 impl Scale {
     /// The profiles that seeds rotate through.
     pub fn profiles(&self) -> impl Iterator<Item = &SwarmProfile> {
-        self.catalog.profiles.iter()
+        self.profiles.iter()
+    }
+
+    /// Those of one kind.
+    pub(super) fn parts(&self, part: Part) -> impl Iterator<Item = &SwarmProfile> {
+        self.profiles().filter(move |profile| profile.part == Some(part))
     }
 }
 
@@ -65,17 +74,19 @@ pub static LONG: Scale = Scale {
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
     saves_requests: false,
     last_stops: &[(2, "power-loss"), (1, "kill")],
-    requests: 2_400,
+    requests: 3_600,
     http_per_10k: 0,
-    catalog: LazyLock::new(|| Catalog::new(built_in(|it| !it.contains(" scale=short")))),
-    sizes: &[(3, 1), (1, 2), (2, 3), (1, 4), (3, 5), (1, 6), (1, 7)],
+    profiles: LazyLock::new(|| built_in(|it| !it.contains(" scale=short"))),
+    sizes: &[(3, 3), (2, 5)],
+    other_sizes: &[(2, 1), (1, 2), (1, 4), (1, 6), (1, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
     heartbeats_ms: &[10, 20, 50, 100, 200],
     elections: &[5, 10, 20],
     usual_one_in: 2,
     // Some exceed the member's request timeout.
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
-    has_patient_clients: true,
+    patience: Duration::MAX,
+    bursts_ms: &[None, Some(20)],
     flags: &[],
     more_flags: &[],
     parameters: &[
@@ -95,22 +106,24 @@ pub static SHORT: Scale = Scale {
     saves_requests: true,
     // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
     last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
-    requests: 1_600,
+    requests: 18_000,
     http_per_10k: 2_000,
-    catalog: LazyLock::new(|| Catalog::new(built_in(|it| !it.contains(" scale=long")))),
-    sizes: &[(7, 1), (1, 2), (3, 3)],
+    profiles: LazyLock::new(|| built_in(|it| !it.contains(" scale=long"))),
+    sizes: &[(6, 3), (1, 5)],
+    other_sizes: &[(2, 1), (1, 2), (2, 4)],
     workloads: &[(2, 1), (1, 2)],
-    heartbeats_ms: &[30, 50],
-    elections: &[5, 10],
+    heartbeats_ms: &[50],
+    elections: &[5, 6, 10],
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
-    has_patient_clients: false,
+    patience: Duration::from_secs(2),
+    bursts_ms: &[Some(40), Some(80)],
     flags: &[
         // Only profiles turn this on.
         ("auto-compaction-retention", &["0"]),
-        ("snapshot-count", &["10", "20", "50", "200"]),
-        ("snapshot-catchup-entries", &["1", "5", "20", "5000"]),
+        ("snapshot-count", &["50", "200", "1000"]),
+        ("snapshot-catchup-entries", &["20", "5000"]),
     ],
     more_flags: &[
         ("backend-batch-interval", &["5ms", "1s", "10s"]),
@@ -131,5 +144,5 @@ pub static SHORT: Scale = Scale {
         ("stall.every", &["10ms..100ms"]),
         ("stall.for", &["500ms..1500ms", "1s..4s"]),
     ],
-    background: &[("stall", 8_500)],
+    background: &[("stall", 5_000)],
 };

@@ -4,6 +4,7 @@ use detsim_harness::run::planned_seed;
 use detsim_language::capability::Capability;
 use detsim_language::{needs, parse};
 
+use super::profiles::Part;
 use super::timing::RECOVERY;
 use super::*;
 
@@ -211,27 +212,49 @@ fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
 
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
-fn any_250_seeds_draw_each_part_five_times_and_each_whole_profile() {
+fn any_250_seeds_draw_each_profile() {
     for (scale, first) in [(&LONG, 1), (&SHORT, 1), (&LONG, 73_100_017), (&SHORT, 73_100_017)] {
-        let lineups = Vec::from_iter((first..first + 750).map(|seed| lineup::of(seed, scale)));
+        let swarm = without(scale, &[]);
+        let drawn = Vec::from_iter((first..first + 450).map(|seed| swarm.draw(seed).profiles));
         for profile in scale.profiles() {
-            let has = Vec::from_iter(
-                lineups.iter().map(|it| it.turns.iter().any(|it| it.profile.name == profile.name)),
-            );
-            let least = has.windows(250).map(|it| it.iter().filter(|it| **it).count()).min();
-            assert!(
-                least >= Some(if profile.part.is_some() { 5 } else { 1 }),
-                "{}: {least:?}",
-                profile.name
-            );
+            let has =
+                Vec::from_iter(drawn.iter().map(|all| all.iter().any(|it| it.0 == profile.name)));
+            assert!(has.windows(250).all(|seeds| seeds.contains(&true)), "{}", profile.name);
         }
     }
 }
 
 #[test]
-fn parts_whose_flags_conflict_never_meet() {
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn most_seeds_are_plain_chaos_in_every_world_and_few_have_one_member() {
+    use Capability::{Backups, LinkFaults, RealProcesses};
+    let of_processes = Swarm::new(&LONG, Capabilities::of(&[Backups, LinkFaults, RealProcesses]));
+    for swarm in [simulated(), short(), of_processes] {
+        let drawn = Vec::from_iter((1..=500).map(|seed| swarm.draw(seed)));
+        let has_size = |drawn: &Drawn, size| drawn.features.contains(&describe::members(size));
+        let is_chaos = |drawn: &&Drawn| {
+            let count = |part| {
+                swarm
+                    .scale
+                    .parts(part)
+                    .filter(|part| drawn.profiles.iter().any(|it| it.0 == part.name))
+                    .count()
+            };
+            (has_size(drawn, 3) || has_size(drawn, 5))
+                && (2..=3).contains(&count(Part::Faults))
+                && count(Part::Procedure) == 0
+                && drawn.features.iter().any(|feature| feature.starts_with("workload "))
+        };
+        let chaos = drawn.iter().filter(is_chaos).count();
+        let lone = drawn.iter().filter(|drawn| has_size(drawn, 1)).count();
+        assert!(chaos >= 250 && lone <= 75, "{chaos} are chaos, and {lone} have one member");
+    }
+}
+
+#[test]
+fn parts_that_conflict_never_meet() {
     let named = |name| SHORT.profiles().find(|it| it.name == name).unwrap();
-    assert!(!named("a long tail is overwritten").admits(named("members that catch up")));
-    assert!(named("a long tail is overwritten").admits(named("crashes")));
-    assert!(!named("no syncs").admits(named("crashes")));
+    assert!(!named("large entries").admits(named("events in fragments")));
+    assert!(named("large entries").admits(named("small logs")));
+    assert!(!named("no syncs").admits(named("registers")));
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Committed, Facts, FaultKind, Leadership, MemberIndex, OpId, Operation, Outcome,
-    RaftState, Reply, RunRecord, Time, WatchMessage,
+    Applied, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState, Reply,
+    RunRecord, Time, WatchMessage,
 };
 
 /// A record with the facts derived from it.
@@ -81,17 +81,6 @@ impl<'a> Evidence<'a> {
     /// Whether this term had a leader.
     pub fn is_led(&self, cluster: u64, term: u64) -> bool {
         self.leaderships.iter().any(|led| led.cluster == cluster && led.term == term)
-    }
-
-    /// Whether some link was cut at this time.
-    pub fn has_cut(&self, at: Time) -> bool {
-        self.facts().faults.of_kind(FaultKind::Cut).any(|cut| cut.is_active(at))
-    }
-
-    /// Whether a member's disk hung at this time.
-    pub fn is_hung(&self, member: MemberIndex, at: Time) -> bool {
-        let mut hangs = self.facts().faults.of_kind(FaultKind::Hang);
-        hangs.any(|hang| hang.fault.members.contains(&member) && hang.is_active(at))
     }
 
     /// The first matching change of a member's raft state, within one incarnation.

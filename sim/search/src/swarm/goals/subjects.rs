@@ -89,19 +89,6 @@ pub(super) fn messages_reordered(evidence: &Evidence<'_>) -> Option<Time> {
     faults.filter(|fault| fault.effect.contains_key(overtaken)).map(|fault| fault.to).min()
 }
 
-pub(super) fn watched_across_snapshot(it: &Evidence<'_>) -> Option<Time> {
-    it.application(|before, after| {
-        let is_open = |watch: &Operation| {
-            matches!(watch.call, Call::Watch(_))
-                && watch.member == after.member
-                && (watch.invoked..watch.completed).contains(&after.at)
-        };
-        after.incarnation == before.incarnation
-            && after.index > before.index + 1
-            && it.operations().any(is_open)
-    })
-}
-
 pub(super) fn lease_checkpointed(it: &Evidence<'_>) -> Option<Time> {
     it.commit(|entry| matches!(entry.command, Command::LeaseCheckpoints(_)))
 }
@@ -147,10 +134,6 @@ pub(super) fn read_delayed(it: &Evidence<'_>) -> Option<Time> {
 
 pub(super) fn overloaded(it: &Evidence<'_>) -> Option<Time> {
     it.error(&["too many requests"])
-}
-
-pub(super) fn defragmented(it: &Evidence<'_>) -> Option<Time> {
-    it.success(|operation, _| operation.call == Call::Defragment)
 }
 
 pub(super) fn downgrade_refused(it: &Evidence<'_>) -> Option<Time> {

@@ -1,8 +1,8 @@
 //! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
 
 use detsim_record::{
-    Blob, ClientId, Committed, Effect, Fault, FaultEvent, FaultKind, Header, History, MemberIndex,
-    MemberName, NemesisEvent, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
+    Blob, ClientId, Committed, FaultEvent, Header, History, MemberIndex, MemberName, NemesisEvent,
+    OpId, Put, RaftRole, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;
@@ -20,14 +20,6 @@ fn run() -> RunRecord {
 fn nemesis_event(run: &mut RunRecord, at: u64, fault_event: FaultEvent) {
     let event = NemesisEvent::plain(ms(at), vec![MemberIndex(0)], "for a reader");
     run.history.nemesis_events.push(NemesisEvent { fault_events: vec![fault_event], ..event });
-}
-
-/// Adds a fault on the first member between two times.
-fn fault(run: &mut RunRecord, kind: FaultKind, (from, to): (u64, u64)) {
-    let fault =
-        Fault { id: 0, kind, members: vec![MemberIndex(0)], links: Vec::new(), rate_ppm: None };
-    nemesis_event(run, from, FaultEvent::Begins(fault));
-    nemesis_event(run, to, FaultEvent::ends(0, Effect::new()));
 }
 
 fn raft(run: &mut RunRecord, at: u64, member: usize, (term, role): (u64, RaftRole), last: u64) {
@@ -91,16 +83,6 @@ fn names_are_unique_and_a_run_without_events_reaches_nothing() {
     let names: BTreeSet<&str> = GOALS.iter().map(|goal| goal.name).collect();
     assert_eq!(names.len(), GOALS.len());
     assert_eq!(reached(&run()), []);
-}
-
-#[test]
-fn a_leader_counts_as_elected_in_a_cut_only_while_the_cut_lasts() {
-    for (at, expected) in [(50, false), (150, true), (250, false)] {
-        let mut run = run();
-        fault(&mut run, FaultKind::Cut, (100, 200));
-        raft(&mut run, at, 1, (2, RaftRole::Leader), 1);
-        assert_eq!(has(&run, "leader-changed-in-cut"), expected, "{at}");
-    }
 }
 
 #[test]
@@ -207,17 +189,6 @@ fn a_large_value_counts_once_it_is_written() {
     assert!(!has(&run, "large-value"));
     operation(&mut run, (1, 2), put(2 << 20), done());
     assert!(has(&run, "large-value"));
-}
-
-#[test]
-fn a_hung_leader_is_replaced_while_its_disk_hangs() {
-    for (end, expected) in [(80, false), (180, true)] {
-        let mut run = run();
-        raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
-        fault(&mut run, FaultKind::Hang, (50, end));
-        raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
-        assert_eq!(has(&run, "hung-leader-replaced"), expected);
-    }
 }
 
 #[test]

@@ -1,0 +1,64 @@
+//! The matrix of how many runs of a sweep were in two states at once.
+
+use maud::{Markup, html};
+
+use super::requests::Reached;
+use super::swarm::CoverageGoal;
+use crate::render::table::{Cell, Column, Table};
+
+/// The terminal names at most so many pairs that never met.
+const NAMED_MAX: usize = 5;
+
+/// The name under which runs list two states that have met, or one that has occurred.
+fn name(states: &[CoverageGoal<'_>], one: usize, other: usize) -> String {
+    let [first, second] = [one.min(other), one.max(other)].map(|index| states[index].name);
+    if one == other { first.to_owned() } else { format!("{first}+{second}") }
+}
+
+/// Each pair of different states, with the number of runs in which they met.
+pub fn counts(reached: &Reached, states: &[CoverageGoal<'_>]) -> Vec<(String, u64)> {
+    let counts = reached.counts();
+    let pairs =
+        (0..states.len()).flat_map(|one| (0..one).map(move |other| name(states, one, other)));
+    pairs.map(|pair| (pair.clone(), counts.get(&*pair).copied().unwrap_or(0))).collect()
+}
+
+/// One or two lines for the terminal; none if there are no states.
+pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
+    let all = counts(reached, states);
+    let never = Vec::from_iter(all.iter().filter(|(_, runs)| *runs == 0).map(|(pair, _)| &**pair));
+    let line = format!(
+        "{} of {} pairs of states overlapped during writes\n",
+        all.len() - never.len(),
+        all.len()
+    );
+    match never.len() {
+        _ if all.is_empty() => String::new(),
+        1..=NAMED_MAX => format!("{line}  never: {}\n", never.join(", ")),
+        _ => line,
+    }
+}
+
+/// The matrix for a page.
+pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
+    let numbers = (1..=states.len()).map(|number| Column::number(number.to_string()));
+    let mut table = Table::new(["state", "meaning"].map(Column::text).into_iter().chain(numbers));
+    for (row, state) in states.iter().enumerate() {
+        let heading = Cell::from(format!("{}. {}", row + 1, state.name)).class("name");
+        let cells = (0..states.len()).map(|column| reached.cell(&name(states, row, column)));
+        table.row([heading, state.meaning.into()].into_iter().chain(cells));
+    }
+    html! {
+        @if !table.is_empty() {
+            section {
+                h2 { "States that overlapped" }
+                p.rest {
+                    "Many bugs need two conditions at once. A cell counts the runs in which its two "
+                    "states held together while a write was in flight. The diagonal counts the runs "
+                    "with that state at all. A pair that never met was not tested."
+                }
+                (table)
+            }
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Measures which states of a cluster have met in a run. Most bugs need two ordinary conditions at
+//! once, such as a partition and a restart, so a sweep reports how often each pair overlapped.
+//!
+//! A state is a set of periods, which come from what the record shows, and not from what the
+//! scenario has asked for. Where the record leaves doubt, a period is too short and not too long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use detsim_language::capability::Capability::{self, *};
+use detsim_record::{
+    Body, Call, FaultKind, LastingFault, MemberEntry, MemberIndex, Operation, RaftEvent, RaftRole,
+    RunRecord, Time,
+};
+
+/// A watcher lags once an acknowledged event is so late. etcd serves those behind at this interval.
+const LAG: Duration = Duration::from_millis(100);
+
+type Periods = Vec<Range<Time>>;
+
+/// A condition that some member of a cluster is in for a while.
+#[derive(Clone, Copy, Debug)]
+pub struct State {
+    /// Its name.
+    pub name: &'static str,
+    /// Its description.
+    pub meaning: &'static str,
+    /// What a world needs to bring it about, and to see that.
+    pub needs: &'static [Capability],
+    periods: fn(&RunRecord) -> Periods,
+}
+
+const fn state(
+    name: &'static str,
+    meaning: &'static str,
+    needs: &'static [Capability],
+    periods: fn(&RunRecord) -> Periods,
+) -> State {
+    State { name, meaning, needs, periods }
+}
+
+/// All states. Any two can overlap, because they need not be states of the same member.
+pub const STATES: &[State] = &[
+    state("partition", "a link between two members is cut", &[LinkFaults], |run| {
+        cuts(run).map(|cut| cut.from..cut.to).collect()
+    }),
+    state(
+        "minority-leader",
+        "a partition keeps a leader from reaching a majority",
+        &[LinkFaults],
+        minority_leaders,
+    ),
+    state("election", "a member asks for votes or pre-votes", &[], elections),
+    state("restart", "a member has gone down, and does not serve again yet", &[], restarts),
+    state(
+        "uncommitted-tail",
+        "a member's log ends with entries that will never be committed",
+        &[VirtualTime],
+        uncommitted_tails,
+    ),
+    state("learner", "the cluster has a learner", &[], |run| {
+        let lists = member_lists(run).into_iter();
+        during(run, lists.map(|(at, members)| (at, None, members.iter().any(|it| it.is_learner))))
+    }),
+    state("snapshot-transfer", "a leader sends its snapshot to a member", &[VirtualTime], |run| {
+        during(run, run.internals.transfers.iter().map(|it| (it.at, Some(it.sender), it.begins)))
+    }),
+    state("backup", "a member streams a snapshot to a client", &[Backups], |run| {
+        served(run, |call| matches!(call, Call::Snapshot { .. }))
+    }),
+    state("compaction", "a client waits for a compaction to remove old revisions", &[], |run| {
+        served(run, |call| matches!(call, Call::Compact { physical: true, .. }))
+    }),
+    state("defragmentation", "a member defragments its database", &[], |run| {
+        served(run, |call| *call == Call::Defragment)
+    }),
+    state(
+        "membership-change",
+        "a member is being added, promoted, updated or removed",
+        &[],
+        |run| served(run, Call::is_membership_change),
+    ),
+    state(
+        "lagging-watcher",
+        "a watcher has waited over 100 ms for an acknowledged change",
+        &[],
+        lagging_watchers,
+    ),
+    state("disk-fault", "a disk is slow, hangs or refuses writes", &[DiskFaults], |run| {
+        faults(run, &[FaultKind::Disk, FaultKind::Hang])
+    }),
+    state("wrong-clock", "a clock has jumped, drifts or stands still", &[VirtualTime], |run| {
+        faults(run, &[FaultKind::Clock])
+    }),
+    state("stall", "a member is paused or slowed down, or its threads are delayed", &[], |run| {
+        faults(run, &[FaultKind::Pause, FaultKind::Processor, FaultKind::Stall])
+    }),
+];
+
+/// The states that a run was in while a write was in flight, and the pairs of states that it was in
+/// together at such a moment. A pair is written `partition+restart`, in the order of [`STATES`].
+pub fn overlaps(run: &RunRecord) -> Vec<String> {
+    let writes = run.history.operations.iter().filter(|operation| operation.call.is_write());
+    let writes = united(writes.map(|write| write.invoked..write.completed).collect());
+    let mut earlier: Vec<(&str, Periods)> = Vec::new();
+    let mut names = Vec::new();
+    for State { name, periods, .. } in STATES {
+        let own = Vec::from_iter(common(&united(periods(run)), &writes));
+        names.extend((!own.is_empty()).then(|| name.to_string()));
+        let met = earlier.iter().filter(|(_, other)| common(&own, other).next().is_some());
+        names.extend(met.map(|(other, _)| format!("{other}+{name}")));
+        earlier.push((name, own));
+    }
+    names
+}
+
+/// The same moments, as periods that are sorted, disjoint and not empty.
+fn united(mut periods: Periods) -> Periods {
+    periods.retain(|period| !period.is_empty());
+    periods.sort_by_key(|period| period.start);
+    periods.dedup_by(|next, last| {
+        let touches = next.start <= last.end;
+        if touches {
+            last.end = last.end.max(next.end);
+        }
+        touches
+    });
+    periods
+}
+
+/// The intersection of two lists from [`united`].
+fn common(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Range<Time>> {
+    one.iter().flat_map(|own| {
+        let later = other[other.partition_point(|it| it.end <= own.start)..].iter();
+        later
+            .take_while(|it| it.start < own.end)
+            .map(|it| it.start.max(own.start)..it.end.min(own.end))
+    })
+}
+
+/// When a condition holds, given the times at which it was seen to hold or not, for a member or for
+/// the cluster. What holds for a member ends with its process.
+fn during(
+    run: &RunRecord,
+    seen: impl DoubleEndedIterator<Item = (Time, Option<MemberIndex>, bool)>,
+) -> Periods {
+    let processes = &run.history.facts().processes;
+    let mut next = BTreeMap::new();
+    let mut periods = Vec::new();
+    for (at, member, holds) in seen.rev() {
+        let until = next.insert(member, at).unwrap_or(Time::NEVER);
+        if holds {
+            let ended = member.and_then(|member| processes.ends(member).find(|end| at <= *end));
+            periods.push(at..until.min(ended.unwrap_or(until)));
+        }
+    }
+    periods
+}
+
+fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
+    let all = run.history.facts().faults.lasting.iter();
+    all.filter(|it| kinds.contains(&it.fault.kind)).map(|it| it.from..it.to).collect()
+}
+
+/// When requests of a kind were in flight that have succeeded.
+fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
+    let all = run.history.operations.iter();
+    all.filter(|it| is_meant(&it.call) && it.reply().is_some())
+        .map(|it| it.invoked..it.completed)
+        .collect()
+}
+
+/// The cuts of links between members.
+fn cuts(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
+    let all = run.history.facts().faults.of_kind(FaultKind::Cut);
+    all.filter(|cut| cut.fault.links.iter().any(|link| matches!(link, (Some(_), Some(_)))))
+}
+
+/// The members after each acknowledged change of the membership.
+fn member_lists(run: &RunRecord) -> BTreeMap<Time, &Vec<MemberEntry>> {
+    let changes = run.history.operations.iter().filter(|it| it.call.is_membership_change());
+    let lists = changes.filter_map(|change| match &change.reply()?.body {
+        Body::Members { members, .. } => Some((change.completed, members)),
+        _ => None,
+    });
+    lists.collect()
+}
+
+fn minority_leaders(run: &RunRecord) -> Periods {
+    let facts = run.history.facts();
+    let founders = run.history.endpoints.as_ref().map_or(run.history.members.len(), Vec::len);
+    let lists = member_lists(run);
+    let mut periods = Vec::new();
+    for leadership in facts.leaderships(run.raft_states()) {
+        for cut in cuts(run) {
+            let from = cut.from.max(leadership.from);
+            let list = lists.range(..=from).next_back();
+            let members = list.map_or(founders, |(_, members)| members.len());
+            let voters =
+                list.map_or(founders, |(_, all)| all.iter().filter(|it| !it.is_learner).count());
+            let leader = Some(leadership.member);
+            let links = cut.fault.links.iter().flat_map(|&(from, to)| [(from, to), (to, from)]);
+            let unreached =
+                BTreeSet::from_iter(links.filter(|link| link.0 == leader).flat_map(|link| link.1));
+            if members.saturating_sub(unreached.len()) * 2 <= voters {
+                periods.push(from..cut.to.min(leadership.until));
+            }
+        }
+    }
+    periods
+}
+
+fn elections(run: &RunRecord) -> Periods {
+    let campaigns = |role| matches!(role, RaftRole::PreCandidate | RaftRole::Candidate);
+    during(run, run.raft_states().iter().map(|it| (it.at, Some(it.member), campaigns(it.role))))
+}
+
+fn restarts(run: &RunRecord) -> Periods {
+    let downtimes = run.history.facts().processes.downtimes.iter();
+    let restarts =
+        downtimes.filter(|down| down.to != Time::NEVER && run.history.app_on(down.host).is_none());
+    let periods = restarts.map(|down| {
+        let ready =
+            run.internals.ready.iter().find(|it| it.member == down.host && down.to <= it.at);
+        down.from..ready.map_or(down.to, |ready| ready.at)
+    });
+    periods.collect()
+}
+
+fn uncommitted_tails(run: &RunRecord) -> Periods {
+    let internals = &run.internals;
+    // Of a real server, the record has the last entry after each sync of its WAL.
+    let terms = internals.committed.iter().filter(|_| internals.is_inferred);
+    let terms = BTreeMap::from_iter(terms.map(|entry| ((entry.cluster, entry.index), entry.term)));
+    let syncs = internals.syncs.iter().map(|sync| {
+        let (term, index) = sync.last;
+        let is_lost = terms.get(&(sync.cluster, index)).is_some_and(|committed| *committed != term);
+        (sync.at, Some(sync.member), is_lost)
+    });
+    let mut periods = during(run, syncs);
+    // Of a simulated member, it has the moment at which such entries are overwritten.
+    for fact in &internals.facts {
+        let RaftEvent::Replaced { first, .. } = fact.event else { continue };
+        let earlier =
+            internals.raft.iter().rev().filter(|it| it.member == fact.member && it.at < fact.at);
+        periods.extend(earlier.take_while(|it| first <= it.last_index).map(|it| it.at..fact.at));
+    }
+    periods
+}
+
+fn lagging_watchers(run: &RunRecord) -> Periods {
+    let operations = &run.history.operations;
+    let puts = operations.iter().filter(|operation| matches!(operation.call, Call::Put(_)));
+    let acknowledged = BTreeMap::from_iter(
+        puts.filter_map(|it| Some((it.reply()?.header.revision, it.completed))),
+    );
+    let periods = run.history.watched.iter().filter_map(|watched| {
+        let Operation { invoked, .. } = &operations[watched.op.0 as usize];
+        let since = acknowledged.get(&watched.message.events.first()?.kv.mod_revision)?;
+        Some(since.max(invoked).after(LAG)..watched.at)
+    });
+    periods.collect()
+}

@@ -114,9 +114,8 @@ impl<'a> Case<'a> {
                     .of_kind(kind)
                     .filter(|it| it.from <= completed && invoked <= it.felt_until)
             };
-            let suffers = |kind| faults(kind).next().is_some();
             // Then a checkpoint from before the keep-alive may be applied only during it.
-            let lags = suffers(FaultKind::Stall) || suffers(FaultKind::Disk);
+            let lags = faults(FaultKind::Stall).chain(faults(FaultKind::Disk)).next().is_some();
             let since = if lags { invoked.before(timeout) } else { invoked };
             // A leader that hands over drops the proposal that clears a checkpoint of any age.
             let hands_over = self

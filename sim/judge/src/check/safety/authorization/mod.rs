@@ -459,11 +459,8 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
                 needs.extend(keys.iter().map(|key| Need::Read(key, &NO_END)));
             }
         }
+        call if call.is_membership_change() => needs.push(Need::Root),
         Call::Compact { .. }
-        | Call::MemberAdd { .. }
-        | Call::MemberRemove { .. }
-        | Call::MemberUpdate { .. }
-        | Call::MemberPromote { .. }
         | Call::MoveLeader { .. }
         | Call::HashKv { .. }
         | Call::Hash

@@ -165,17 +165,14 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
 /// Whether the header's revision is the member's own: lease requests are forwarded to the leader,
 /// and membership replies carry no revision.
 fn has_member_revision(call: &Call) -> bool {
-    !matches!(
-        call,
-        Call::LeaseKeepAlive { .. }
-            | Call::LeaseTimeToLive { .. }
-            | Call::MemberAdd { .. }
-            | Call::MemberRemove { .. }
-            | Call::MemberUpdate { .. }
-            | Call::MemberPromote { .. }
-            | Call::MemberList { .. }
-            | Call::MoveLeader { .. }
-            | Call::Defragment
-            | Call::Watch(_)
-    )
+    !call.is_membership_change()
+        && !matches!(
+            call,
+            Call::LeaseKeepAlive { .. }
+                | Call::LeaseTimeToLive { .. }
+                | Call::MemberList { .. }
+                | Call::MoveLeader { .. }
+                | Call::Defragment
+                | Call::Watch(_)
+        )
 }

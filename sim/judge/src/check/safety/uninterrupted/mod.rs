@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use crate::check::stores::{self, Store, View};
 use detsim_record::{
-    Applied, Call, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule, RunRecord,
-    Time, words,
+    Applied, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule, RunRecord, Time,
+    words,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
@@ -221,15 +221,8 @@ impl<'a> Uninterrupted<'a> {
         let last = self.record.history.restored.len();
         let changes = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
-                let is_change = matches!(
-                    operation.call,
-                    Call::MemberAdd { .. }
-                        | Call::MemberRemove { .. }
-                        | Call::MemberUpdate { .. }
-                        | Call::MemberPromote { .. }
-                );
                 let is_over = operation.completed < until && is_certain(operation);
-                is_change && !is_over
+                operation.call.is_membership_change() && !is_over
             })
         };
         if other.history.restored.len() != last || changes(self.record) || changes(other) {

@@ -1,6 +1,6 @@
 //! Compares tampered run records with the reference run.
 
-use detsim_record::{Blob, KeyValue, OpId, Outcome, WatchMessage, Watched};
+use detsim_record::{Blob, Call, KeyValue, OpId, Outcome, WatchMessage, Watched};
 use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
 
 use super::*;

@@ -127,8 +127,7 @@ impl<'a> Reasons<'a> {
 
     /// `--force-new-cluster` writes the configuration changes that leave its member alone.
     fn is_forced(&self, entry: &Committed) -> bool {
-        let mut started = self.history.processes.iter().take_while(|it| it.started <= entry.at);
-        started.any(|it| it.flag("force-new-cluster").is_some_and(|it| it != "false"))
+        self.history.facts().processes.forced().any(|process| process.from <= entry.at)
     }
 
     /// The processes that may have had a name by the time of an entry.

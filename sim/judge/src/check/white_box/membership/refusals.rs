@@ -22,14 +22,9 @@ pub(super) fn check<'a>(
     // A change that only this request can have made does not justify its own refusal.
     let is_alone =
         || seen.0.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
-    let own = if let Call::MemberRemove { id } = operation.call {
-        Some(Change::Remove(id))
-    } else {
-        None
-    };
     let is_own = |configuration: &Configuration| {
-        own.is_some()
-            && configuration.change == own
+        matches!(operation.call, Call::MemberRemove { id }
+            if configuration.change == Some(Change::Remove(id)))
             && operation.invoked <= configuration.at
             && is_alone()
     };

@@ -99,8 +99,8 @@ struct Authorization<'a> {
     doubt: Option<Waiver>,
     /// When the first change of unknown outcome was invoked.
     doubtful_since: Time,
-    /// The completion time and user of each shared login.
-    logins: Vec<(Time, &'a str)>,
+    /// Each shared login with its user, in the order of their completion.
+    logins: Vec<(&'a Operation, &'a str)>,
     expulsions: Vec<LoginRevocation<'a>>,
     /// Per member, pairs `(a, b)`: from `a` on, it has applied everything acknowledged before `b`.
     known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
@@ -132,7 +132,6 @@ impl<'a> Authorization<'a> {
         }
         authorization.doubt =
             health.grant(Exemption::UnknownAuthChange, authorization.doubtful_since);
-        authorization.logins.sort_unstable();
         for known in authorization.known.values_mut() {
             known.sort_unstable();
             let mut newest = Time::ZERO;
@@ -157,8 +156,8 @@ impl<'a> Authorization<'a> {
             Call::Auth(change) if !change.is_read() => self.note_change(operation, change),
             Call::Authenticate { user, .. } if is_answered && operation.login.is_none() => {
                 // A login that was invoked earlier but completed later is superseded.
-                self.logins.retain(|(at, _)| *at < operation.completed);
-                self.logins.push((operation.completed, user));
+                self.logins.retain(|(login, _)| login.completed < operation.completed);
+                self.logins.push((operation, user));
             }
             _ => {}
         }
@@ -357,15 +356,15 @@ impl<'a> Authorization<'a> {
         let all: Vec<Option<&str>> = std::iter::once(None).chain(logins).collect();
         match &operation.call {
             Call::Watch(watch) if watch.stream > 0 => all,
-            _ => all[self.logins_by(operation.invoked)..].to_vec(),
+            _ => all[self.logins_before(operation)..].to_vec(),
         }
     }
 
-    /// When the operation's client has logged in by itself, and as whom.
-    fn own_login(&self, operation: &Operation) -> Option<(Time, &'a str)> {
+    /// The login that the operation's client has made by itself, and its user.
+    fn own_login(&self, operation: &Operation) -> Option<(&'a Operation, &'a str)> {
         let login = &self.history.operations[operation.login?.0 as usize];
         let Call::Authenticate { user, .. } = &login.call else { return None };
-        Some((login.completed, user))
+        Some((login, user))
     }
 
     /// When the operation's token was issued, if it is a JSON web token. Such a token keeps the
@@ -373,25 +372,30 @@ impl<'a> Authorization<'a> {
     fn signed_at(&self, operation: &Operation) -> Option<Time> {
         let process = self.history.process_at(operation.member, operation.invoked)?;
         process.flag("auth-token").filter(|it| it.starts_with("jwt"))?;
-        let shared = self.logins[..self.logins_by(operation.invoked)].last().copied();
-        Some(self.own_login(operation).or(shared)?.0)
+        let shared = self.logins[..self.logins_before(operation)].last().copied();
+        Some(self.own_login(operation).or(shared)?.0.completed)
     }
 
     /// The number of logins completed by `time`.
     fn logins_by(&self, time: Time) -> usize {
-        self.logins.partition_point(|(at, _)| *at <= time)
+        self.logins.partition_point(|(login, _)| login.completed <= time)
+    }
+
+    /// The number of logins that precede an operation. One that completes at the same time may not.
+    fn logins_before(&self, operation: &Operation) -> usize {
+        self.logins.partition_point(|(login, _)| login.precedes(operation))
     }
 
     /// Whether every login that the operation may have used was invalid before its invocation.
     fn is_logged_out(&self, operation: &Operation, ended: Time) -> bool {
-        let is_revoked = |(at, user): &(Time, &str)| {
+        let is_revoked = |(login, user): &(&Operation, &str)| {
             self.expulsions.iter().any(|expulsion| {
                 expulsion.user == *user
-                    && *at <= expulsion.invoked
+                    && login.completed <= expulsion.invoked
                     && expulsion.completed <= operation.invoked
             })
         };
-        match (self.own_login(operation), self.logins_by(operation.invoked).checked_sub(1)) {
+        match (self.own_login(operation), self.logins_before(operation).checked_sub(1)) {
             (Some(own), _) => is_revoked(&own),
             (None, Some(last)) => self.logins[last..self.logins_by(ended)].iter().all(is_revoked),
             (None, None) => false,

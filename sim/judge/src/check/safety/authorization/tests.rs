@@ -1,6 +1,6 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_record::{FaultEvent, OpId, Put, Right, Watch, WatchMessage};
+use detsim_record::{FaultEvent, OpId, Put, Right, Sequence, Watch, WatchMessage};
 
 use super::*;
 use crate::check::tests::script::{Script, found_one, get, kv, put};
@@ -71,6 +71,20 @@ fn permitted_requests_are_served_and_others_denied() {
     let outdated = closed.invoke(68, put("b", "2"));
     closed.fail(outdated, 69, OLD);
     assert_eq!(rules(&closed), ["denied", "outdated"]);
+}
+
+#[test]
+fn the_recorded_order_decides_between_a_login_and_a_request_of_the_same_moment() {
+    // The login is reported in both orders, because its user does not exist.
+    for (is_login_first, findings) in [(true, 2), (false, 1)] {
+        let mut script = with_anna();
+        let login = script.history.operations.len();
+        log_in(&mut script, 60, "nobody");
+        script.ok(61, 62, get("a"), 1, found_one(None));
+        script.history.operations[login].sequence = Sequence(1, if is_login_first { 1 } else { 2 });
+        script.history.operations[login + 1].sequence = Sequence(2, 2);
+        assert_eq!(rules(&script), vec!["not-allowed"; findings]);
+    }
 }
 
 #[test]

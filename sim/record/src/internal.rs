@@ -556,6 +556,12 @@ pub struct Internals {
 }
 
 impl Internals {
+    /// The member that was last seen as a leader before a time, if any was.
+    pub fn leader_by(&self, time: Time) -> Option<MemberIndex> {
+        let before = &self.raft[..self.raft.partition_point(|state| state.at < time)];
+        before.iter().rfind(|state| state.role == RaftRole::Leader).map(|state| state.member)
+    }
+
     /// When simulated members loaded a state, from a snapshot or at a start, in order.
     pub fn loads(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
         let all = self.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));

@@ -15,6 +15,7 @@ mod refusals;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
@@ -61,17 +62,21 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     for operation in &history.operations {
         if let (Some(text), Some(log), 1) = (error_of(operation), logs.values().next(), logs.len())
         {
-            refusals::check(
-                (history, internals),
-                operation,
-                text,
-                || local_states(history, internals, log, &acknowledged, operation),
-                &mut report,
-            );
+            let of =
+                |member| local_states(history, internals, log, &acknowledged, operation, member);
+            // A member passes a promotion on to the leader, which may have applied less.
+            let states = || match (&operation.call, internals.leader_by(operation.completed)) {
+                (Call::MemberPromote { .. }, Some(leader)) => {
+                    max_by_key(of(operation.member), of(leader), |states| states.len())
+                }
+                _ => of(operation.member),
+            };
+            refusals::check((history, internals), operation, text, states, &mut report);
         }
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
-        let local = || local_states(history, internals, log, &acknowledged, operation);
+        let local =
+            || local_states(history, internals, log, &acknowledged, operation, operation.member);
         if let Body::Status { is_learner, .. } = reply.body {
             role(operation, (reply.header.member_id, is_learner), local(), &mut report);
         }
@@ -230,19 +235,20 @@ fn local_states<'a>(
     log: &'a Log,
     acknowledged: &[(&Operation, Change)],
     operation: &Operation,
+    member: MemberIndex,
 ) -> &'a [Configuration] {
-    let started = history.process_of(operation).map_or(Time::ZERO, |it| it.started);
+    let started =
+        history.process_at(member, operation.completed).map_or(Time::ZERO, |it| it.started);
     let before =
         &internals.statuses[..internals.statuses.partition_point(|it| it.at <= operation.invoked)];
-    let told = before.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
+    let told = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
     let applied =
         &internals.applied[..internals.applied.partition_point(|it| it.at < operation.invoked)];
-    let applied =
-        applied.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
+    let applied = applied.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
     let reached = told.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
-    let own = acknowledged.iter().filter(|(it, _)| {
-        it.member == operation.member && started <= it.invoked && it.precedes(operation)
-    });
+    let own = acknowledged
+        .iter()
+        .filter(|(it, _)| it.member == member && started <= it.invoked && it.precedes(operation));
     let made =
         own.filter_map(|(_, change)| log.changes().find(|it| it.change.as_ref() == Some(change)));
     let reached = made.map(|it| it.index).fold(reached, u64::max);

@@ -249,7 +249,12 @@ impl Lessor {
 
     /// Makes this lessor the primary. Each lease expires after its remaining TTL plus `extend`, or
     /// later if too many would expire within one second.
+    ///
+    /// A leader does this again at each empty entry, such as a refused change of members. A lease
+    /// whose revocation it has proposed stays expired then, or a renewal of it would succeed.
     pub fn promote(&mut self, now: Monotonic, extend: Duration) {
+        let deadlines = self.leases.iter().filter_map(|(id, lease)| Some((*id, lease.deadline?)));
+        let reported = Vec::from_iter(deadlines.filter(|(_, it)| it.look != it.expiry));
         self.demote();
         self.is_primary = true;
         let due = |(id, lease): (&LeaseId, &Lease)| {
@@ -266,6 +271,9 @@ impl Lessor {
         for (expiry, id) in expiries {
             self.set_expiry(id, expiry);
             self.schedule_checkpoint(id, now);
+        }
+        for (id, deadline) in reported {
+            self.set_deadline(id, deadline);
         }
     }
 

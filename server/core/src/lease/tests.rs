@@ -90,6 +90,15 @@ fn a_lease_expires_once_until_the_retry() {
 }
 
 #[test]
+fn a_second_promotion_does_not_revive_a_lease_that_is_being_revoked() {
+    let mut lessor = primary(&[10, 20]);
+    assert_eq!(lessor.expired(at(10), 10), [1]);
+    lessor.promote(at(11), Duration::ZERO);
+    assert_eq!(lessor.renew(1, at(11)), Err(RenewError::Expired));
+    assert_eq!(left(&lessor, 2, at(11)), Some(20));
+}
+
+#[test]
 fn renewing_restores_the_full_ttl() {
     let mut lessor = primary(&[10, 10]);
     assert_eq!(lessor.renew(1, at(9)), Ok(10));

@@ -1,7 +1,7 @@
 //! The built-in profiles of 0.2.0 that are gone, and what replaces each.
 
 /// A profile of today, and those whose work it does.
-const MERGED: [(&str, &str); 9] = [
+const MERGED: [(&str, &str); 10] = [
     ("network", "quorums-that-shift unreliable-links members-that-catch-up"),
     (
         "crashes",
@@ -13,12 +13,13 @@ const MERGED: [(&str, &str); 9] = [
     ("registers", "a-crowd-of-readers transactions"),
     ("large-entries", "large-values"),
     ("after-a-crash", "after-a-kill after-a-power-loss"),
+    ("signed-tokens", "mutual-tls"),
     ("a-calm-cluster", "at-rest"),
 ];
 
 /// These scripted one incident each. They are now ordinary scenarios of the group `incidents`.
 const INCIDENTS: &str = "\
-         backups-that-break-off alarms-that-stay restored-beside-a-member-of-old \
+         backups-that-break-off alarms-that-stay \
          rights-to-leases a-leader-with-a-minority a-long-tail-is-overwritten \
          a-snapshot-on-its-way leaders-that-stay-down leases-kept-elsewhere \
          readers-and-watchers-left-behind waiters-whose-leases-expire a-learner-that-stays \

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Policy, Rule, RunRecord,
-    Time, Verdict, current_name, diagnosis,
+    Time, Verdict, diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
@@ -261,8 +261,7 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
 fn vacuity(run: &RunRecord) -> Option<String> {
     let RunRecord { policy, execution, history, checks, .. } = run;
     let has_checked = |name: &str| {
-        let mut reports =
-            checks.iter().filter(|it| name == Policy::ALL || current_name(name) == it.checker);
+        let mut reports = checks.iter().filter(|it| policy.counts_for(&it.checker, name));
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
     // `process` lists nothing: that no process exits is what it checks.

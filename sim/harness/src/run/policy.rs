@@ -6,6 +6,14 @@ use detsim_record::Policy;
 
 use super::Options;
 
+/// Former checkers that were about one workload each. Without it, asking for them tests nothing.
+const FORMER_CHECKERS: [(&str, &str); 4] = [
+    ("locks", "lock"),
+    ("elections", "election"),
+    ("set-full", "set"),
+    ("informers", "kubernetes"),
+];
+
 /// The policy of a script of which so many statements were `executed`. Its checkers apply however
 /// far it came, but a finding is required only once its `expect` was reached.
 pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
@@ -31,6 +39,17 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
                 policy.expected_checks.push(what.clone());
             }
             _ => {}
+        }
+    }
+    for (checker, kind) in FORMER_CHECKERS {
+        let is_its_workload = |(_, statement): (_, &Statement)| match statement {
+            Statement::Workload(workload) => workload.kind == kind,
+            _ => false,
+        };
+        if policy.checkers.iter().any(|name| name == checker)
+            && !script.statements().any(is_its_workload)
+        {
+            policy.without_workload.push(checker.to_owned());
         }
     }
     policy

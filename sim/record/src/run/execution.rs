@@ -26,6 +26,9 @@ pub struct Policy {
     /// The rules of the checker `app` in `option warn=`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warned: Vec<String>,
+    /// The former checkers in `check` statements whose workload the script does not have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without_workload: Vec<String>,
 }
 
 impl Policy {
@@ -37,6 +40,12 @@ impl Policy {
     /// Whether the script asks for the checker with this name.
     pub fn checks(&self, checker: &str) -> bool {
         self.checkers.iter().any(|name| current_name(name) == checker || name == Policy::ALL)
+    }
+
+    /// Whether the work of a checker counts for this name in a `check` statement.
+    pub fn counts_for(&self, checker: &str, name: &str) -> bool {
+        (name == Policy::ALL || current_name(name) == checker)
+            && self.without_workload.iter().all(|former| former != name)
     }
 
     /// Whether the known defect with this name is neither avoided nor accepted.

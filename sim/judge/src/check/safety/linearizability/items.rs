@@ -52,6 +52,13 @@ pub(super) struct Items<'a> {
     pub impossible: Vec<Violation>,
 }
 
+impl<'a> Items<'a> {
+    /// The item with a number. The optional items are numbered after the required ones.
+    pub fn get(&self, number: usize) -> &Item<'a> {
+        self.required.get(number).unwrap_or_else(|| &self.optional[number - self.required.len()])
+    }
+}
+
 /// Classifies the history's operations.
 pub(super) fn items(history: &History) -> Items<'_> {
     let mut items = Items { required: Vec::new(), optional: Vec::new(), impossible: Vec::new() };

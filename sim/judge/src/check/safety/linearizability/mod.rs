@@ -107,9 +107,8 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
     let items = items(history);
     let steps = (history.operations.len() as u64 * STEPS_PER_OPERATION).max(STEPS_MIN);
     let order = search::longest(&items, Model::of(history), steps)?;
-    let all: Vec<_> = items.required.iter().chain(&items.optional).collect();
     let LongestOrder { placed, blocked, is_proven } =
-        order.map(|item| all[item].operation.map(|operation| operation.id));
+        order.map(|item| items.get(item).operation.map(|operation| operation.id));
     let placed = placed.into_iter().flatten().collect();
     Some(LongestOrder { placed, blocked: blocked?, is_proven })
 }
@@ -218,10 +217,7 @@ fn timeline(
     let mut earliest = Moment::default();
     let mut certain = Time::ZERO;
     for &index in order {
-        let item = match index.checked_sub(items.required.len()) {
-            Some(index) => &items.optional[index],
-            None => &items.required[index],
-        };
+        let item = items.get(index);
         earliest = earliest.max(item.invoked);
         let before = timeline.model.revision();
         let result = timeline.model.apply(&item.call);
@@ -253,12 +249,8 @@ fn timeline(
 
 /// Turns the obstacle that stopped the longest partial order into a violation.
 fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
-    let describe = |index: usize| match index.checked_sub(items.required.len()) {
-        Some(index) => &items.optional[index],
-        None => &items.required[index],
-    };
-    let blocked = obstacle.item.map(describe);
-    let last = obstacle.last.map(describe);
+    let blocked = obstacle.item.map(|number| items.get(number));
+    let last = obstacle.last.map(|number| items.get(number));
     let operations: Vec<&Operation> =
         [last, blocked].into_iter().flatten().filter_map(|item| item.operation).collect();
     let what = blocked.map_or_else(|| "the responses".to_owned(), |item| item.describe());

@@ -159,11 +159,7 @@ impl<'a> Search<'a> {
     }
 
     fn item(&self, item: usize) -> &'a Item<'a> {
-        let count = self.items.required.len();
-        match item.checked_sub(count) {
-            Some(index) => &self.items.optional[index],
-            None => &self.items.required[item],
-        }
+        self.items.get(item)
     }
 
     fn run(&mut self, steps: &mut u64) -> Found {

@@ -6,7 +6,8 @@ use detsim_record::Policy;
 
 use super::Options;
 
-/// Former checkers that were about one workload each. Without it, asking for them tests nothing.
+/// Names that `check` still accepts, each with the workload that it was about. They now stand for
+/// `linearizability`, but `check locks` must not pass in a scenario that takes no locks.
 const FORMER_CHECKERS: [(&str, &str); 4] = [
     ("locks", "lock"),
     ("elections", "election"),

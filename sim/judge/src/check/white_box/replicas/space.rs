@@ -1,6 +1,6 @@
 //! Compares each NOSPACE alarm with the space that the log before it needs. It is a `false-alarm`
-//! if all that was ever sent would fit, and a `needless-alarm` if the rows fit by reusing the pages
-//! that compactions have freed.
+//! if all that was ever sent would fit, or if the rows fit by reusing the pages that compactions
+//! have freed.
 //!
 //! A file keeps its largest size, so the bound is the peak so far. Defragmentations do not lower
 //! it, because a snapshot can bring a large file back, and an alarm's proposal can be delayed.

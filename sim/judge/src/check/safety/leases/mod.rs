@@ -333,7 +333,7 @@ fn remaining(
     let since = terms.counts_from(last);
     let ttl = clocks.at_least(life.ttl, since, operation.completed);
     let least = since.after(ttl).since(operation.completed);
-    (ttl_s + 1 < least.as_secs() as i64).then(|| {
+    (ttl_s < least.as_secs() as i64).then(|| {
         let text = format!(
             "it reports a remaining TTL of {ttl_s} s, but after {} at least {} ms must remain",
             describe::operation(last),

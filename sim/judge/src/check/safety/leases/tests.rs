@@ -296,7 +296,7 @@ fn reported_ttls_must_be_correct() {
     let mut script = granted();
     look(&mut script, S, 3);
     assert_eq!(rules(&script), NOTHING);
-    look(&mut script, S, 1);
+    look(&mut script, S, 2);
     assert_eq!(rules(&script), ["ttl-too-short"]);
 }
 

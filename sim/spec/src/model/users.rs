@@ -79,13 +79,22 @@ impl Users {
         }
     }
 
-    /// The response to a request that lists something, in ascending order.
-    pub fn listing(&self, call: &AuthCall) -> Option<Body> {
+    /// The response to a request that lists something, in ascending order. `minor` is the member's
+    /// minor version, or `None` for the newest.
+    pub fn listing(&self, call: &AuthCall, minor: Option<u32>) -> Option<Body> {
         Some(match call {
             AuthCall::UserList => Body::Names(self.users.keys().cloned().collect()),
             AuthCall::RoleList => Body::Names(self.roles.keys().cloned().collect()),
             AuthCall::UserGet { user } => {
                 Body::Names(self.users.get(user)?.iter().cloned().collect())
+            }
+            // Since etcd 3.6, this role lists all keys, whatever it was granted.
+            AuthCall::RoleGet { role } if role == ROOT && !matches!(minor, Some(..6)) => {
+                Body::Permissions(vec![Permission {
+                    key: Blob::default(),
+                    range_end: Blob::short(b"\0"),
+                    right: Right::ReadWrite,
+                }])
             }
             AuthCall::RoleGet { role } => {
                 let mut permissions = self.roles.get(role)?.clone();

@@ -219,7 +219,8 @@ impl<'a> Authorization<'a> {
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let may =
             |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
-        if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers) {
+        let minor = self.history.process_of(operation).and_then(|process| process.minor());
+        if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
             self.verify(case, (rule, what), &holds, report);
         }
         match refusal {

@@ -3,7 +3,7 @@
 use detsim_record::{AuthCall, Body, Call, Operation, Outcome, Reply, Rule};
 
 use detsim_spec::errors::NOT_ENABLED;
-use detsim_spec::model::users::{REFUSALS, ROOT, Users};
+use detsim_spec::model::users::{REFUSALS, Users};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 
@@ -23,8 +23,13 @@ fn claim<'a>(
     Some(Claim { rule, what, holds: Box::new(holds) })
 }
 
-/// What an operation's outcome claims beyond its caller's permissions, if anything.
-pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> Option<Claim<'a>> {
+/// What an operation's outcome claims beyond its caller's permissions, if anything. `minor` is
+/// the minor version of its member.
+pub(super) fn of<'a>(
+    operation: &'a Operation,
+    callers: &'a [Option<&str>],
+    minor: Option<u32>,
+) -> Option<Claim<'a>> {
     match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
             claim(Rule::NotAllowed, "logged in with a wrong password", |users| {
@@ -55,10 +60,6 @@ pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> O
                 of_callers.chain(users.refusal(call)).any(|refusal| refusal == *text)
             },
         ),
-        // What the role `root` grants depends on the release.
-        (Call::Auth(call), _) if matches!(&**call, AuthCall::RoleGet { role } if role == ROOT) => {
-            None
-        }
         (Call::Auth(call), Outcome::Ok(reply)) => {
             let mut body = reply.body.clone();
             if let Body::Permissions(permissions) = &mut body {
@@ -66,7 +67,7 @@ pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> O
             }
             let holds = move |users: &Users| {
                 users.refusal(call).is_none()
-                    && users.listing(call).is_none_or(|listed| listed == body)
+                    && users.listing(call, minor).is_none_or(|listed| listed == body)
             };
             claim(Rule::WrongAuthReply, "got a response that contradicts the auth state", holds)
         }

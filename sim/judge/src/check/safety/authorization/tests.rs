@@ -1,6 +1,6 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_record::{FaultEvent, OpId, Put, Right, Sequence, Watch, WatchMessage};
+use detsim_record::{FaultEvent, OpId, Permission, Put, Right, Sequence, Watch, WatchMessage};
 
 use super::*;
 use crate::check::tests::script::{Script, found_one, get, kv, put};
@@ -71,6 +71,21 @@ fn permitted_requests_are_served_and_others_denied() {
     let outdated = closed.invoke(68, put("b", "2"));
     closed.fail(outdated, 69, OLD);
     assert_eq!(rules(&closed), ["denied", "outdated"]);
+}
+
+#[test]
+fn the_role_root_lists_all_keys() {
+    let rules_for = |permissions| {
+        let mut script = Script::new();
+        script.ok(10, 11, auth(AuthCall::RoleAdd { role: "root".to_owned() }), 1, Body::Auth);
+        let request = auth(AuthCall::RoleGet { role: "root".to_owned() });
+        script.ok(12, 13, request, 1, Body::Permissions(permissions));
+        rules(&script)
+    };
+    let all =
+        Permission { key: Blob::default(), range_end: Blob::text("\0"), right: Right::ReadWrite };
+    assert_eq!(rules_for(vec![all]), [""; 0]);
+    assert_eq!(rules_for(Vec::new()), [Rule::WrongAuthReply.name()]);
 }
 
 #[test]

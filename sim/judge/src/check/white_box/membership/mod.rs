@@ -64,9 +64,11 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         {
             let of =
                 |member| local_states(history, internals, log, &acknowledged, operation, member);
-            // A member passes a promotion on to the leader, which may have applied less.
+            // A member passes a promotion on to the leader, which faults may have left behind.
             let states = || match (&operation.call, internals.leader_by(operation.completed)) {
-                (Call::MemberPromote { .. }, Some(leader)) => {
+                (Call::MemberPromote { .. }, Some(leader))
+                    if history.facts().disturbances().any(|at| at <= operation.completed) =>
+                {
                     max_by_key(of(operation.member), of(leader), |states| states.len())
                 }
                 _ => of(operation.member),

@@ -53,7 +53,7 @@ fn holds(
                 .raft
                 .iter()
                 .rfind(|it| it.member == operation.member && it.at < operation.completed)?;
-            !members.voters().contains(&own.identity)
+            members.learners().contains(&own.identity)
         }
         (
             Call::MemberRemove { id } | Call::MemberUpdate { id, .. } | Call::MemberPromote { id },

@@ -126,6 +126,8 @@ impl<'a> Case<'a> {
                 .any(|stop| leads(&stop.host) && (stop.from..stop.to).contains(&completed))
                 || self.earlier().any(|transfer| {
                     matches!(transfer.call, Call::MoveLeader { .. })
+                        && leads(&transfer.member)
+                        && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
                         && (invoked.before(timeout)..=completed).contains(&transfer.invoked)
                 });
             let since = if hands_over { Time::ZERO } else { since };

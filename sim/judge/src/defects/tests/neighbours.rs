@@ -126,6 +126,27 @@ fn only_its_own_concurrent_checkpoint_shortens_a_renewal() {
 }
 
 #[test]
+fn only_a_transfer_that_the_leader_began_keeps_an_old_checkpoint() {
+    let script = |leader, is_refused| {
+        let mut script = with_lease(9);
+        script.log(1, OpId(0));
+        script.internals.raft = vec![leads(0, leader, 1)];
+        script.entry(5 * S, Command::LeaseCheckpoints(vec![(7, 4)]), None);
+        script.entry(10 * S, Command::LeaseExpired { id: 7 }, None);
+        let transfer = script.invoke(5 * S + 1, Call::MoveLeader { target: 3 });
+        match is_refused {
+            true => script.fail(transfer, 5 * S + 2, "etcdserver: bad leader transferee"),
+            false => script.unknown(transfer, 5 * S + 2),
+        }
+        let renewed = Body::LeaseKeepAlive { id: 7, ttl_s: 9 };
+        script.ok(5 * S + 10, 5 * S + 20, Call::LeaseKeepAlive { id: 7 }, 1, renewed);
+        script
+    };
+    let scripts = [script(0, false), script(0, true), script(1, false)];
+    only_first("checkpointed-renewal", ("3.7.5", "leases"), scripts);
+}
+
+#[test]
 fn a_shortened_renewal_leaves_what_its_checkpoint_saved() {
     let script = |ttl_s| {
         let mut script = with_lease(9);

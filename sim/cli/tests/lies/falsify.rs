@@ -66,6 +66,12 @@ enum Edit {
 }
 
 impl Lie {
+    /// Whether it changes a field of a message that arrived after its watch was cancelled.
+    pub fn follows_cancellation(&self, history: &History) -> bool {
+        let closed = history.operations[self.op.0 as usize].completed;
+        matches!(self.edit, Edit::Field(Some(at), ..) if closed < history.watched[at].at)
+    }
+
     /// Edits the history. `None` if the new value does not have the field's type.
     pub fn tell(&self, history: &mut History) -> Option<()> {
         let operation = &mut history.operations[self.op.0 as usize];

@@ -17,6 +17,9 @@ pub fn reason(history: &History, lie: &Lie) -> Option<&'static str> {
         | ("WatchClosed", ".header.revision", "zeroed")
         | ("Metrics", ".buckets", _) => "etcd may leave this field out",
         ("LeaseTimeToLive", ".ttl_s", "plus one") => "a leader may extend a lease",
+        ("WatchEvents", ".events.prev_kv", "left out") if lie.follows_cancellation(history) => {
+            "etcd forgets the options of a watch that its client has cancelled"
+        }
         ("Observed", "", "without its first") => "an observer may begin later",
         ("Status", ".raft_index", "plus one") | ("Observed", ".revision", "plus one") => {
             "the next value may exist already"

@@ -1,6 +1,6 @@
 //! The falsified answers that a correct etcd could have given, and why some illegal ones survive.
 
-use detsim_record::{Body, Header, History, Operation};
+use detsim_record::{Header, History, Operation};
 
 use super::falsify::Lie;
 
@@ -45,10 +45,7 @@ fn rises(history: &History, operation: &Operation, field: fn(&Header) -> u64) ->
 }
 
 fn is_hashed_twice(history: &History, operation: &Operation) -> bool {
-    fn body(operation: &Operation) -> Option<&Body> {
-        operation.reply().map(|it| &it.body)
-    }
-    history.operations.iter().any(|it| it.id != operation.id && body(it) == body(operation))
+    history.operations.iter().any(|it| it.id != operation.id && it.body() == operation.body())
 }
 
 /// Why the judge misses a lie, by the first of these texts that its description contains.

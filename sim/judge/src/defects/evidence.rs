@@ -214,9 +214,7 @@ impl<'a> Case<'a> {
                 || all.any(|it| it.key == kv.key && (kv.value.is_empty() || it.value == kv.value))
         };
         self.cited().filter(|it| self.is_affected(it.member, it.completed)).any(|read| {
-            let (Call::Range(range), Some(Body::Range(reply))) =
-                (&read.call, read.reply().map(|it| &it.body))
-            else {
+            let (Call::Range(range), Some(Body::Range(reply))) = (&read.call, read.body()) else {
                 return false;
             };
             let may_interfere = |operation: &Operation| {

@@ -245,7 +245,7 @@ impl<'a> Case<'a> {
     /// one was cancelled. A client also cancels the stream of one that was answered.
     pub fn renewal_was_cancelled(&self) -> bool {
         let fits = |page: &Operation| {
-            let Some(Body::Metrics(metrics)) = page.reply().map(|it| &it.body) else {
+            let Some(Body::Metrics(metrics)) = page.body() else {
                 return false;
             };
             let own = self.earlier().filter(|renewal| {
@@ -264,7 +264,7 @@ impl<'a> Case<'a> {
     }
 
     pub fn ttl_is_endless(&self) -> bool {
-        let mut bodies = self.cited().filter_map(|it| Some(&it.reply()?.body));
+        let mut bodies = self.cited().filter_map(|it| it.body());
         bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))
     }
 }

@@ -84,7 +84,7 @@ impl Series {
         let mut members: BTreeMap<usize, Vec<Scrape<'_>>> = BTreeMap::new();
         for operation in &history.operations {
             if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
-                let body = operation.reply().map(|reply| &reply.body);
+                let body = operation.body();
                 let page = if let Some(Body::Metrics(page)) = body { Some(&**page) } else { None };
                 members.entry(operation.member.0).or_default().push((operation.invoked.0, page));
             }

@@ -115,6 +115,11 @@ impl Operation {
     pub fn reply(&self) -> Option<&Reply> {
         if let Some(Outcome::Ok(reply)) = &self.outcome { Some(reply) } else { None }
     }
+
+    /// The body of its reply, if it has succeeded.
+    pub fn body(&self) -> Option<&Body> {
+        Some(&self.reply()?.body)
+    }
 }
 
 /// A message that a watch received.

@@ -40,7 +40,7 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
     let takes = |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
     let size = |kv: &KeyValue| kv.key.0.len() + kv.value.0.len();
     let requests = operations.iter().map(|request| {
-        let read = match request.reply().map(|it| &it.body) {
+        let read = match request.body() {
             Some(Body::Range(range)) => range.kvs.iter().map(size).sum(),
             Some(Body::Snapshot { size_bytes, .. }) => *size_bytes as usize,
             _ => 0,

@@ -135,7 +135,7 @@ fn inherit(
 }
 
 fn snapshot_bytes(history: &History, restored: &Restored) -> u64 {
-    match history.operations[restored.saved.0 as usize].reply().map(|it| &it.body) {
+    match history.operations[restored.saved.0 as usize].body() {
         Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
         _ => 0,
     }

@@ -66,7 +66,7 @@ fn may_change_urls(history: &History, op: OpId) -> bool {
     let Call::MemberUpdate { id, peer_urls } = &rest[0].call else { return false };
     let mut is_confirmed = false;
     for operation in earlier {
-        let urls = match (&operation.call, operation.reply().map(|it| &it.body)) {
+        let urls = match (&operation.call, operation.body()) {
             (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
             (_, Some(Body::Members { members, .. })) => {
                 members.iter().find(|it| it.id == *id).map(|it| &it.peer_urls)

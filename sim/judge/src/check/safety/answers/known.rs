@@ -55,7 +55,7 @@ impl<'a> Known<'a> {
             (Vec::new(), BTreeMap::<_, Vec<_>>::new(), None);
         let mut statuses = Vec::new();
         for operation in &history.operations {
-            match (&operation.call, operation.reply().map(|it| &it.body)) {
+            match (&operation.call, operation.body()) {
                 (
                     Call::Range(_)
                     | Call::Put(_)
@@ -195,7 +195,7 @@ impl<'a> Known<'a> {
     /// Whether the member that got a request may be one that was added as a learner.
     pub(super) fn may_be_learner(&self, operation: &Operation) -> bool {
         let own = self.hosts.get(&operation.member);
-        let is_own = |add: &Operation| match add.reply().map(|it| &it.body).zip(own) {
+        let is_own = |add: &Operation| match add.body().zip(own) {
             Some((Body::Members { added: Some(id), .. }, own)) => own.iter().any(|it| it.1 == *id),
             _ => true,
         };

@@ -42,8 +42,7 @@ pub(super) fn member_list(
         known.founders().is_none_or(|it| it.len() == members.len()),
         "it lists more or fewer members than have founded the cluster"
     );
-    if let Some(Body::Members { members: first, .. }) =
-        known.first_list.and_then(|it| Some(&it.reply()?.body))
+    if let Some(Body::Members { members: first, .. }) = known.first_list.and_then(|it| it.body())
         && known.has_fixed_members
     {
         let is_kept = |entry: &MemberEntry| {
@@ -100,7 +99,7 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     };
     let earlier = &known.statuses[..known.statuses.partition_point(|it| it.id < operation.id)];
     if let Some(last) = earlier.last().filter(|it| term(it) == term(operation))
-        && let Some(&Body::Status { leader: named @ 1.., .. }) = last.reply().map(|it| &it.body)
+        && let Some(&Body::Status { leader: named @ 1.., .. }) = last.body()
     {
         // During an election, a header's term lags behind the leader.
         let during = (last.invoked, last.completed.max(operation.completed));

@@ -44,7 +44,7 @@ fn is_alive(history: &History, internals: Option<&Internals>, lease: i64, at: Ti
     });
     let mut earlier = history.operations.iter().rev().filter(|it| it.invoked <= at);
     let promised = || {
-        earlier.find_map(|it| match (&it.call, it.reply().map(|it| &it.body)) {
+        earlier.find_map(|it| match (&it.call, it.body()) {
             (&Call::LeaseRevoke { id }, _) if id == lease => Some(false),
             (_, Some(&(Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s })))
                 if id == lease =>

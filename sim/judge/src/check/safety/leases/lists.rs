@@ -18,7 +18,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Life<'a>>>::new());
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
-        let Some(Body::LeaseLeases { ids }) = list.reply().map(|it| &it.body) else { continue };
+        let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
         let Some(agreed) = last_agreement(history, list) else { continue };
         unlisted.extend(std::iter::from_fn(|| {
             coming.pop_if(|it| it.renewals[0].invoked <= list.invoked)

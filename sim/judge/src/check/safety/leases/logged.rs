@@ -119,7 +119,7 @@ impl Logged<'_> {
             sure.chain(life.doubtful.iter().map(|it| it.invoked)).min().unwrap_or(Time::NEVER);
         let most = left + bounds.lease_extension() + bounds.lease_removal();
         for answer in life.signs.iter().map(|it| it.operation) {
-            if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.reply().map(|it| &it.body)
+            if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.body()
                 && entry.index <= self.log.committed(answer.invoked)
                 && answer.completed < renewed
                 && ttl_s > most.as_secs() as i64

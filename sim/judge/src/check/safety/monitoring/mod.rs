@@ -257,9 +257,7 @@ fn is_passing(target: &str, body: &str) -> bool {
 
 /// A health check has passed.
 fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
-    let (Call::Http { path }, Some(Body::Page(body))) =
-        (&page.call, page.reply().map(|it| &it.body))
-    else {
+    let (Call::Http { path }, Some(Body::Page(body))) = (&page.call, page.body()) else {
         return;
     };
     report.count(&[Rule::WrongPage], 1);

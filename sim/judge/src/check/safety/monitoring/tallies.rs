@@ -60,7 +60,7 @@ const TALLIES: [Tally; 24] = [
     at_least("etcd_server_client_requests_total{type=unary}", |it| PUTS(it) + RANGES(it)),
     at_least("etcd_mvcc_put_total", PUTS),
     at_least("etcd_mvcc_range_total", RANGES),
-    at_least("etcd_mvcc_delete_total", |it| match it.reply().map(|reply| &reply.body) {
+    at_least("etcd_mvcc_delete_total", |it| match it.body() {
         Some(Body::DeleteRange { deleted: 1.., .. }) => 1,
         _ => 0,
     }),
@@ -84,7 +84,7 @@ fn put_bytes(operation: &Operation) -> usize {
 }
 
 fn read_bytes(operation: &Operation) -> usize {
-    let Some(Body::Range(range)) = operation.reply().map(|reply| &reply.body) else { return 0 };
+    let Some(Body::Range(range)) = operation.body() else { return 0 };
     range.kvs.iter().map(|kv| kv.key.0.len() + kv.value.0.len()).sum()
 }
 

@@ -8,7 +8,7 @@ use detsim_spec::describe;
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {
-        let Some(Body::Members { members, .. }) = operation.reply().map(|it| &it.body) else {
+        let Some(Body::Members { members, .. }) = operation.body() else {
             continue;
         };
         let Some(forced) = forced_at(history, operation) else { continue };

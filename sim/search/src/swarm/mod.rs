@@ -256,7 +256,6 @@ impl Swarm {
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
         workloads.extend(monitor.filter(|_| phases > 0));
 
-        let is_prepared = given.requests.len() + given.procedure.len() > 0;
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
@@ -280,6 +279,8 @@ impl Swarm {
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let within = Some(Duration::from_secs(60));
+        let anchor = self.anchor(&flag_features, &nemeses);
+        let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         // Only a seed that has nothing to prepare can have faults while the cluster forms.
         if self.scale.saves_requests
             || is_prepared
@@ -289,7 +290,7 @@ impl Swarm {
             statements
                 .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
         }
-        statements.extend(self.anchor(&flag_features, &nemeses));
+        statements.extend(anchor);
         statements.extend(given.procedure.into_iter().chain(given.requests));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));

@@ -26,15 +26,16 @@ const DIRECTION: Parameter = choice(
     "which end learns of the drop: the member (`in`) or the other end (`out`)",
 );
 
+/// These faults have no end that could heal another, so they also hit links that are slow or cut.
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("reset", "a member's connections to its peers or its clients are reset")
         .takes(&[TARGETS, Parameter { default: "25%", ..CLIENTS }, EVERY])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |strike| once(links(strike), Action::Reset)),
+        .draws(Aim::Own, |strike| once(links(strike), Action::Reset)),
     Nemesis::new("half-open", "a member's connections are dropped without notifying one end")
         .takes(&[TARGETS, DIRECTION, CLIENTS, EVERY])
         .needs(&[Capability::LinkFaults])
-        .draws(Aim::PeerLinks, |strike| {
+        .draws(Aim::Own, |strike| {
             once(directed(links(strike), strike.word("direction")), Action::HalfOpen)
         }),
 ];

@@ -282,6 +282,18 @@ mod tests {
     }
 
     #[test]
+    fn a_write_is_not_called_lost_if_an_equal_entry_may_be_its_own() {
+        for (logged, rule) in [(20, "wrong-reply"), (5, "lost-write")] {
+            let mut script = Script::new();
+            let unknown = script.invoke(1, put("a", "1"));
+            script.unknown(unknown, 9);
+            script.put(10, 30, "a", "1", 7);
+            let found = check(&mut script, &[(logged, put("a", "1"))], Checker::Log);
+            assert_eq!(found, [format!("linearizability/{rule}")]);
+        }
+    }
+
+    #[test]
     fn a_grant_that_names_its_id_takes_its_entry_before_one_that_does_not() {
         let mut script = Script::new();
         let grant = |id| Call::LeaseGrant { id, ttl_s: 5 };

@@ -180,11 +180,19 @@ impl<'a> Pass<'a> {
                 && operation.call.is_mutation()
                 && matches!(completion(operation), Completion::Answered(_))
             {
-                let text = format!(
-                    "{} was acknowledged but is not in the log",
-                    describe::operation(operation)
-                );
-                self.violate(Rule::LostWrite, &[operation], text);
+                // Entries that are matched by content may have gone to an equal request.
+                let may_be_own = |entry: &Committed| {
+                    (operation.invoked..=operation.completed).contains(&entry.at)
+                        && matches!(&entry.command, Command::Client(call) if *call == operation.call)
+                };
+                let (rule, fact) = match self.entries.iter().any(may_be_own) {
+                    true => {
+                        (Rule::WrongReply, "got an answer that no log entry of its own explains")
+                    }
+                    false => (Rule::LostWrite, "was acknowledged but is not in the log"),
+                };
+                let text = format!("{} {fact}", describe::operation(operation));
+                self.violate(rule, &[operation], text);
             }
         }
     }

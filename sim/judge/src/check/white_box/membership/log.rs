@@ -21,7 +21,7 @@ struct Attributes {
 
 /// The member list after an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Members {
+pub struct Members {
     members: BTreeMap<u64, Attributes>,
     removed: BTreeSet<u64>,
     founder_urls: Vec<String>,
@@ -29,7 +29,7 @@ pub(super) struct Members {
 
 /// The change that an entry made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub enum Change {
     Add(u64),
     Promote(u64),
     Remove(u64),
@@ -39,7 +39,7 @@ pub(super) enum Change {
 
 /// The member list in effect from one entry on.
 #[derive(Clone, Debug)]
-pub(super) struct Configuration {
+pub struct Configuration {
     /// The entry's index; 0 for the empty list before all entries.
     pub index: u64,
     /// The entry was first applied, by any member, between these times. They differ only in an
@@ -53,7 +53,7 @@ pub(super) struct Configuration {
 
 /// All states of a cluster's list.
 #[derive(Clone, Debug)]
-pub(super) struct Log {
+pub struct Log {
     states: Vec<Configuration>,
     /// The log index of each operation's configuration change.
     entries: BTreeMap<OpId, u64>,
@@ -63,7 +63,7 @@ pub(super) struct Log {
 }
 
 /// The inputs, besides the list, that decide whether a change takes effect.
-pub(super) struct Rules<'a> {
+pub struct Rules<'a> {
     /// `--max-learners`.
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.

@@ -23,7 +23,8 @@ use detsim_record::{
     Outcome, RaftEvent, Rule, Time,
 };
 
-use self::log::{Change, Configuration, Log, Rules};
+pub(super) use self::log::Log;
+use self::log::{Change, Configuration, Rules};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
@@ -104,7 +105,7 @@ pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec
 }
 
 /// Replays every complete log.
-fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
+pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
     let mut entries: BTreeMap<u64, Vec<&Committed>> = BTreeMap::new();
     for entry in &internals.committed {
         entries.entry(entry.cluster).or_default().push(entry);

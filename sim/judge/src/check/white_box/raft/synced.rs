@@ -3,37 +3,67 @@
 //! missing or late shows without a crash at the right moment.
 //!
 //! A WAL also shows the member's persistent state, which may only advance.
-//!
-//! The quorum is that of the founding members, so the rules end at the first change of members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Call, Command, Committed, Facts, Internals, MemberIndex, Outcome, RaftRole, Rule, Time, WalSync,
+    Body, Committed, Facts, Internals, MemberIndex, RaftRole, RaftState, Rule, Time, WalSync,
 };
 use detsim_spec::describe;
 
 use super::Raft;
 use crate::check::report::Evidence;
+use crate::check::white_box::membership::{Log, logs};
 
 /// By member: ascending values, each with the time at which it first had one as high on disk.
 type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;
 
+/// The voters of one cluster, and what their WALs have held.
+struct Cluster<'a> {
+    log: &'a [Committed],
+    members: &'a Log,
+    syncs: Vec<&'a WalSync>,
+    /// Each member ID with each host on which it has run.
+    hosts: BTreeSet<(u64, MemberIndex)>,
+}
+
+impl Cluster<'_> {
+    /// Says `only 1 of 3 voters`, unless the hosts that count are a quorum for the entry at an
+    /// index. A change takes effect when it is applied, and only one can be pending. So the voters
+    /// are those after the last change before that entry, or those before that change.
+    fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
+        let shortfall = |voters: Vec<u64>| {
+            let count =
+                self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host)).count();
+            // A lone voter sends no message, so only a crash can show what it has promised.
+            (voters.len() > 1 && count <= voters.len() / 2)
+                .then(|| format!("only {count} of {} voters", voters.len()))
+        };
+        let last = self.members.changes().take_while(|change| change.index < index).last()?;
+        let text = shortfall(last.members.voters())?;
+        // The founders have applied the changes of term 1 before any election.
+        if self.log[last.index as usize - 1].term > 1 {
+            shortfall(self.members.after(last.index - 1).members.voters())?;
+        }
+        Some(text)
+    }
+}
+
 impl Raft<'_> {
     pub(super) fn synced(&mut self, internals: &Internals) {
         self.hard_states(&internals.syncs);
+        let logs = logs(self.history, internals, &mut self.report);
         for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
-            let is_change =
-                |entry: &&Committed| matches!(entry.command, Command::ConfChange { .. });
-            let voters = log.iter().take_while(|it| it.term == 1 && is_change(it)).count();
-            let until = log[voters..].iter().find(is_change).map_or(Time::NEVER, |it| it.at);
-            let syncs = internals.syncs.iter().filter(|it| it.cluster == log[0].cluster);
-            let syncs = Vec::from_iter(syncs);
-            // A lone voter sends no message, so only a crash can show what it has promised.
-            if voters > 1 && !syncs.is_empty() {
-                self.votes_synced(internals, &syncs, voters, until);
-                self.entries_synced(log, &syncs, voters, until);
+            let id = log[0].cluster;
+            let syncs = Vec::from_iter(internals.syncs.iter().filter(|sync| sync.cluster == id));
+            let Some(members) = logs.get(&id).filter(|_| !syncs.is_empty()) else { continue };
+            let states = internals.raft.iter().filter(|state| state.cluster == id);
+            let hosts = states.clone().map(|state| (state.identity, state.member)).collect();
+            let cluster = Cluster { log, members, syncs, hosts };
+            for leader in states.filter(|state| state.role == RaftRole::Leader) {
+                self.votes_synced(&cluster, leader);
             }
+            self.entries_synced(&cluster);
         }
     }
 
@@ -87,32 +117,25 @@ impl Raft<'_> {
         }
     }
 
-    fn votes_synced(&mut self, all: &Internals, syncs: &[&WalSync], voters: usize, until: Time) {
-        let own = all.raft.iter().filter(|it| it.cluster == syncs[0].cluster && it.at < until);
-        for state in own.filter(|it| it.role == RaftRole::Leader) {
-            let before = syncs.iter().take_while(|it| it.at <= state.at);
-            let voted = before.filter(|it| it.vote == (state.term, state.identity));
-            let count = BTreeSet::from_iter(voted.map(|it| it.member)).len();
-            self.report.count(&[Rule::ElectionQuorum], 1);
-            if count <= voters / 2 {
-                let text = format!(
-                    "{} becomes leader of term {}, but only {count} of {voters} voters have synced \
-                     a vote for it",
-                    self.name(state.member),
-                    state.term
-                );
-                self.violate(Rule::ElectionQuorum, vec![state.member], state.at, text);
-            }
+    fn votes_synced(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
+        let &RaftState { at, member, term, identity, .. } = leader;
+        let has_voted = |host| {
+            let mut before = cluster.syncs.iter().take_while(|sync| sync.at <= at);
+            before.any(|sync| sync.member == host && sync.vote == (term, identity))
+        };
+        let first_index = cluster.log.partition_point(|entry| entry.term < term) as u64 + 1;
+        self.report.count(&[Rule::ElectionQuorum], 1);
+        if let Some(too_few) = cluster.shortfall(first_index, has_voted) {
+            let name = self.name(member);
+            let text = format!(
+                "{name} becomes leader of term {term}, but {too_few} have synced a vote for it"
+            );
+            self.violate(Rule::ElectionQuorum, vec![member], at, text);
         }
     }
 
-    fn entries_synced(
-        &mut self,
-        log: &[Committed],
-        syncs: &[&WalSync],
-        voters: usize,
-        until: Time,
-    ) {
+    fn entries_synced(&mut self, cluster: &Cluster<'_>) {
+        let Cluster { log, syncs, .. } = cluster;
         let mut marks = Marks::new();
         for sync in syncs {
             let own = marks.entry(sync.member).or_default();
@@ -120,41 +143,37 @@ impl Raft<'_> {
                 own.last().is_none_or(|it| it.0 < sync.last).then_some((sync.last, sync.at)),
             );
         }
-        let synced = |entry: &Committed, by: Time| {
-            let firsts = marks.values().filter_map(|own| {
-                own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
-            });
-            firsts.filter(|it| it.1 <= by).count()
+        let shortfall = |entry: &Committed, by: Time| {
+            cluster.shortfall(entry.index, |host| {
+                let first = marks.get(&host).and_then(|own| {
+                    own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
+                });
+                first.is_some_and(|it| it.1 <= by)
+            })
         };
-        for sync in syncs.iter().filter(|sync| sync.at < until) {
+        for sync in syncs {
             // The founders write the entries of term 1 as committed, without a leader.
             let entry =
                 log.get((sync.commit as usize).wrapping_sub(1)).filter(|entry| entry.term > 1);
-            if let Some(count) =
-                entry.map(|entry| synced(entry, sync.at)).filter(|count| *count <= voters / 2)
-            {
+            if let Some(too_few) = entry.and_then(|entry| shortfall(entry, sync.at)) {
                 let text = format!(
-                    "the WAL of {} has commit index {}, but only {count} of {voters} voters have synced that entry",
+                    "the WAL of {} has commit index {}, but {too_few} have synced that entry",
                     self.name(sync.member),
                     sync.commit
                 );
                 self.violate(Rule::CommitQuorum, vec![sync.member], sync.at, text);
             }
         }
-        for entry in log {
+        for entry in *log {
             let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
-            let Some(put) = operation.filter(|request| {
-                matches!((&request.call, &request.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
-                    && request.completed < until
-            }) else {
+            let Some(put) = operation.filter(|put| matches!(put.body(), Some(Body::Put { .. })))
+            else {
                 continue;
             };
-            let count = synced(entry, put.completed);
             self.report.count(&[Rule::CommitQuorum], 1);
-            if count <= voters / 2 {
+            if let Some(too_few) = shortfall(entry, put.completed) {
                 let text = format!(
-                    "{} was acknowledged when only {count} of {voters} voters had synced its entry, \
-                     at index {}",
+                    "{} was acknowledged when {too_few} had synced its entry, at index {}",
                     describe::operation(put),
                     entry.index
                 );

@@ -172,37 +172,59 @@ fn a_promoted_learner_has_a_non_empty_log() {
     assert_eq!(broken(|run| run.committed.extend(added_twice())), Vec::<String>::new());
 }
 
-#[test]
-fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
+/// The findings for three founders and a fourth member, of which only the leader and a `helper`
+/// sync. The leader is always in time. The helper's vote and its entry are late by so much.
+fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
     let mut script = crate::check::tests::script::Script::new();
     let op = script.put(10, 20, "k", "v", 2);
-    let (history, put) = (&script.history, &script.history.operations[0]);
-    let founder = || Command::ConfChange { what: String::new(), change: None };
-    let mut log = Vec::from_iter((1..=3).map(|index| committed(0, index, 1, founder())));
-    log.push(Committed { op: Some(op), ..committed(9, 4, 2, Command::Client(put.call.clone())) });
-    // The leader is always in time. These are the times of a follower.
-    let violated = |voted: u64, appended: u64| {
-        let all = [(0, 1, (1, 3)), (1, voted, (1, 3)), (0, 9, (2, 4)), (1, appended, (2, 4))];
-        let syncs = all.map(|(member, at, last)| WalSync {
-            at: Time(at),
-            cluster: 1,
-            member: MemberIndex(member),
-            vote: (2, 10),
-            last,
-            commit: 3,
-        });
-        let internals = Internals {
-            committed: log.clone(),
-            raft: vec![state(5, 0, 2, RaftRole::Leader)],
-            syncs: syncs.into(),
-            is_inferred: true,
-            ..Internals::default()
-        };
-        Vec::from_iter(check(history, Some(&internals)).findings.iter().map(|it| it.signature()))
+    let put = &script.history.operations[0];
+    let add = |index: u64| {
+        let is_learner = index == 4 && is_fourth_learner;
+        let entry = MemberEntry { id: 9 + index, is_learner, ..MemberEntry::default() };
+        let change = Some(MembershipChange::Add(entry));
+        committed(0, index, 1 + index / 4, Command::ConfChange { what: String::new(), change })
     };
-    assert_eq!(violated(5, put.completed.0), [""; 0]);
-    assert_eq!(violated(6, put.completed.0), ["raft/election-quorum"]);
-    assert_eq!(violated(5, put.completed.0 + 1), ["raft/commit-quorum"]);
+    let mut log = Vec::from_iter((1..=4).map(add));
+    log.push(Committed { op: Some(op), ..committed(9, 5, 3, Command::Client(put.call.clone())) });
+    let all = [
+        (0, 1, (2, 4)),
+        (helper, 5 + late[0], (2, 4)),
+        (0, 9, (3, 5)),
+        (helper, put.completed.0 + late[1], (3, 5)),
+    ];
+    let syncs = all.map(|(member, at, last)| WalSync {
+        at: Time(at),
+        cluster: 1,
+        member: MemberIndex(member),
+        vote: (3, 10),
+        last,
+        commit: 3,
+    });
+    let internals = Internals {
+        committed: log,
+        raft: vec![state(4, helper, 3, RaftRole::Follower), state(5, 0, 3, RaftRole::Leader)],
+        syncs: syncs.into(),
+        is_inferred: true,
+        ..Internals::default()
+    };
+    check(&script.history, Some(&internals)).findings.into_iter().map(|it| it.rule).collect()
+}
+
+#[test]
+fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
+    assert_eq!(with_syncs_of(1, true, [0, 0]), [""; 0]);
+    assert_eq!(with_syncs_of(1, true, [1, 0]), ["election-quorum"]);
+    assert_eq!(with_syncs_of(1, true, [0, 1]), ["commit-quorum"]);
+}
+
+#[test]
+fn the_syncs_of_a_learner_count_for_no_quorum() {
+    assert_eq!(with_syncs_of(3, true, [0, 0]), ["election-quorum", "commit-quorum"]);
+}
+
+#[test]
+fn a_real_leader_may_not_have_applied_the_last_change_of_voters() {
+    assert_eq!(with_syncs_of(1, false, [0, 0]), [""; 0]);
 }
 
 #[test]

@@ -111,6 +111,12 @@ impl Report {
         self.report.findings.push(finding);
     }
 
+    /// Records a finding about one operation. `fact` continues a sentence that begins with it.
+    pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
+        let explanation = format!("{} {fact}", describe::operation(operation));
+        self.find(rule, Evidence::of(&[operation]), explanation);
+    }
+
     /// Says which assertion of an application the last finding is about.
     pub fn name_assertion(&mut self, message: &str) {
         let last = self.report.findings.last_mut().expect("the finding comes first");

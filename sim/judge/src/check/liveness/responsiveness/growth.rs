@@ -4,7 +4,7 @@
 use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
 
 use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::deadlines::REDIAL;
 use detsim_spec::describe;
 
@@ -22,13 +22,12 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         if report.is_owed(Rule::CannotGrow, since.err().filter(|_| is_refused))
             && let (true, Ok(since)) = (is_refused, since)
         {
-            let text = format!(
-                "{} on {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
-                describe::operation(operation),
+            let fact = format!(
+                "on {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
                 describe::member(history, operation.member),
                 operation.invoked.since(since).as_millis()
             );
-            report.find(Rule::CannotGrow, Evidence::of(&[operation]), text);
+            report.blame(Rule::CannotGrow, operation, fact);
         }
     }
 }

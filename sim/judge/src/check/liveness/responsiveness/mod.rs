@@ -20,7 +20,7 @@ use detsim_spec::requests::takes_space;
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::{self, Unmet};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// Checks that requests are answered in time.
 pub(in crate::check) fn check(
@@ -93,8 +93,8 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         report.count(&[rule], 1);
         if !is_justified {
             let member = describe::member(history, operation.member);
-            let text = format!("{} on {member} is refused {what}", describe::operation(operation));
-            report.find(rule, Evidence::of(&[operation]), text);
+            let fact = format!("on {member} is refused {what}");
+            report.blame(rule, operation, fact);
         }
     }
 }

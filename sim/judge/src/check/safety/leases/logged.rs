@@ -124,13 +124,12 @@ impl Logged<'_> {
                 && answer.completed < renewed
                 && ttl_s > most.as_secs() as i64
             {
-                let text = format!(
-                    "{} reports {ttl_s} s left, though entry {} has saved a remaining TTL of {} s",
-                    describe::operation(answer),
+                let fact = format!(
+                    "reports {ttl_s} s left, though entry {} has saved a remaining TTL of {} s",
                     entry.index,
                     left.as_secs()
                 );
-                return report.find(Rule::WrongTtl, Evidence::of(&[answer]), text);
+                return report.blame(Rule::WrongTtl, answer, fact);
             }
         }
     }

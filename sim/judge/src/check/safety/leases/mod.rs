@@ -294,16 +294,13 @@ fn check_replies(
             _ => None,
         };
         if let Some((rule, text)) = wrong {
-            let text = format!("{} says {text}", describe::operation(operation));
-            report.find(rule, Evidence::of(&[operation]), text);
+            let fact = format!("says {text}");
+            report.blame(rule, operation, fact);
         }
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
             for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
-                let text = format!(
-                    "{} lists the key {key:?}, which was never attached to the lease",
-                    describe::operation(operation)
-                );
-                report.find(Rule::ForeignKey, Evidence::of(&[operation]), text);
+                let fact = format!("lists the key {key:?}, which was never attached to the lease");
+                report.blame(Rule::ForeignKey, operation, fact);
             }
         }
     }

@@ -97,9 +97,8 @@ fn exclusions(page: &Operation, report: &mut Report) {
     let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(page) else { return };
     report.count(&[Rule::WrongPage], 1);
     if !heeded.contains(&alarm) {
-        let text =
-            format!("{} failed for the excluded alarm {}", describe::operation(page), alarm.name());
-        report.find(Rule::WrongPage, Evidence::of(&[page]), text);
+        let fact = format!("failed for the excluded alarm {}", alarm.name());
+        report.blame(Rule::WrongPage, page, fact);
     }
 }
 

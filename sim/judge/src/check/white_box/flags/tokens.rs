@@ -78,14 +78,13 @@ impl Promises<'_> {
             operation.completed,
         );
         if report.is_owed(Rule::TokenKept, exemption) {
-            let text = format!(
-                "{} was served with a token that this member has not seen for {} ms; \
+            let fact = format!(
+                "was served with a token that this member has not seen for {} ms; \
                  --auth-token-ttl is {} s",
-                describe::operation(operation),
                 operation.invoked.since(used).as_millis(),
                 ttl.as_secs()
             );
-            report.find(Rule::TokenKept, Evidence::of(&[operation]), text);
+            report.blame(Rule::TokenKept, operation, fact);
         }
     }
 

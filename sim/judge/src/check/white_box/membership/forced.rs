@@ -3,8 +3,7 @@
 
 use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
-use crate::check::report::{Evidence, Report};
-use detsim_spec::describe;
+use crate::check::report::Report;
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {
@@ -20,14 +19,13 @@ pub(super) fn check(history: &History, report: &mut Report) {
         let most = 1 + history.operations.iter().filter(may_have_added).count();
         report.count(&[Rule::WrongList], 1);
         if members.len() > most {
-            let text = format!(
-                "{} returned the members {}; after --force-new-cluster at {} ms, there can be at \
+            let fact = format!(
+                "returned the members {}; after --force-new-cluster at {} ms, there can be at \
                  most {most}",
-                describe::operation(operation),
                 super::log::words(members),
                 forced.0 / 1_000_000
             );
-            report.find(Rule::WrongList, Evidence::of(&[operation]), text);
+            report.blame(Rule::WrongList, operation, fact);
         }
     }
 }

@@ -268,11 +268,8 @@ fn role(
 ) {
     if states.iter().all(|it| it.members.learners().contains(&id) != is_learner) {
         let role = if is_learner { "a learner" } else { "no learner" };
-        let text = format!(
-            "{} says that the member is {role}, but the log implies the opposite",
-            describe::operation(status)
-        );
-        report.find(Rule::WrongList, Evidence::of(&[status]), text);
+        let fact = format!("says that the member is {role}, but the log implies the opposite");
+        report.blame(Rule::WrongList, status, fact);
     }
 }
 
@@ -314,12 +311,8 @@ fn listed(
             last.index
         ),
     };
-    let text = format!(
-        "{} returned the members {}; {by_the_log}",
-        describe::operation(operation),
-        log::words(members)
-    );
-    report.find(Rule::WrongList, Evidence::of(&[operation]), text);
+    let fact = format!("returned the members {}; {by_the_log}", log::words(members));
+    report.blame(Rule::WrongList, operation, fact);
 }
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry

@@ -4,8 +4,7 @@
 use detsim_record::{Call, History, Internals, Operation, Rule};
 
 use super::log::{Change, Configuration, Members};
-use crate::check::report::{Evidence, Report};
-use detsim_spec::describe;
+use crate::check::report::Report;
 use detsim_spec::errors::LEARNER;
 
 pub(super) fn check<'a>(
@@ -31,12 +30,8 @@ pub(super) fn check<'a>(
     if let Some(states @ [.., last]) = states().split(is_own).next()
         && states.iter().all(|it| holds(seen, operation, text, &it.members) == Some(false))
     {
-        let text = format!(
-            "{} failed with {text:?}, but the log implies {}",
-            describe::operation(operation),
-            last.members.words()
-        );
-        report.find(Rule::FalseError, Evidence::of(&[operation]), text);
+        let fact = format!("failed with {text:?}, but the log implies {}", last.members.words());
+        report.blame(Rule::FalseError, operation, fact);
     }
 }
 

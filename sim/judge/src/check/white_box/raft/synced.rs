@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{
     Body, Committed, Facts, Internals, MemberIndex, RaftRole, RaftState, Rule, Time, WalSync,
 };
-use detsim_spec::describe;
 
 use super::Raft;
 use crate::check::report::Evidence;
@@ -172,12 +171,11 @@ impl Raft<'_> {
             };
             self.report.count(&[Rule::CommitQuorum], 1);
             if let Some(too_few) = shortfall(entry, put.completed) {
-                let text = format!(
-                    "{} was acknowledged when {too_few} had synced its entry, at index {}",
-                    describe::operation(put),
+                let fact = format!(
+                    "was acknowledged when {too_few} had synced its entry, at index {}",
                     entry.index
                 );
-                self.report.find(Rule::CommitQuorum, Evidence::of(&[put]), text);
+                self.report.blame(Rule::CommitQuorum, put, fact);
             }
         }
     }

@@ -159,6 +159,7 @@ fn await_agreement(
     until: Time,
 ) -> Result<bool, Stop> {
     let agrees = |runner: &mut Runner<'_>| {
+        runner.control().note_joined();
         let mut members = cluster.to_vec();
         members.retain(|member| !runner.cluster[*member].is_stray());
         runner.control().agreed_leader(&members).is_some()

@@ -11,7 +11,6 @@ use detsim_record::{
 };
 
 use super::Raft;
-use crate::check::report::Evidence;
 use crate::check::white_box::membership::{Log, logs};
 
 /// By member: ascending values, each with the time at which it first had one as high on disk.

@@ -575,3 +575,19 @@ fn a_real_follower_may_name_the_leader_of_its_term_without_having_logged_it() {
     };
     assert_eq!([0, 2].map(verdict), [Verdict::Passed, Verdict::Safety]);
 }
+
+#[test]
+fn an_expected_count_covers_every_kind_of_list() {
+    let lists = [
+        ("user add alice password=a", "user list"),
+        ("role add readers", "role list"),
+        ("role add readers\nrole grant readers read k", "role get readers"),
+        ("lease-grant 7 ttl=60s\nput k v lease=7", "lease-time-to-live 7 keys"),
+    ];
+    for (adding, listing) in lists {
+        passing(&format!("{adding}\n{listing}; expect count=1"));
+        let run = simulate(&format!("cluster n1\nstart n1\n{adding}\n{listing}; expect none\n"), 1);
+        assert_eq!(run.verdict, Verdict::Unmet, "{listing}");
+        assert!(run.findings[0].explanation.contains(" count=1 "), "{:?}", run.findings);
+    }
+}

@@ -118,7 +118,7 @@ pub fn compare(
         (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
         _ => false,
     };
-    if holds { Ok(()) } else { Err(show(outcome)) }
+    if holds { Ok(()) } else { Err(show(answer, outcome)) }
 }
 
 /// Like `compare`, for the events of a watch.
@@ -134,7 +134,7 @@ fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Re
         Outcome::Ok(_) if holds => Ok(()),
         Outcome::Ok(_) if received.is_empty() => Err("no events".to_owned()),
         Outcome::Ok(_) => Err(format!("events=\"{}\"", received.join(", "))),
-        _ => Err(show(outcome)),
+        _ => Err(show(answer, outcome)),
     }
 }
 
@@ -196,11 +196,15 @@ fn count(body: &Body) -> i64 {
         Body::Members { members, .. } => members.len() as i64,
         Body::LeaseLeases { ids } => ids.len() as i64,
         Body::Alarms(active) => active.len() as i64,
+        Body::LeaseTimeToLive { keys, .. } => keys.len() as i64,
+        Body::Names(names) => names.len() as i64,
+        Body::Permissions(permissions) => permissions.len() as i64,
         other => keys(other).len() as i64,
     }
 }
 
-fn show(outcome: &Outcome) -> String {
+/// Describes an outcome, including the value that `expected` asks about.
+fn show(expected: &Answer, outcome: &Outcome) -> String {
     let reply = match outcome {
         Outcome::Fail(text) => return format!("fail \"{text}\""),
         Outcome::Unknown(text) => return format!("unknown \"{text}\""),
@@ -219,6 +223,9 @@ fn show(outcome: &Outcome) -> String {
                 _ => "",
             };
             format!("{branch}count={} {}", count(body), pairs.join(" "))
+        }
+        body if matches!(expected, Answer::Count(_) | Answer::None) => {
+            format!("count={} {}", count(body), words::body(body))
         }
         body @ Body::LeaseTimeToLive { keys, .. } if !keys.is_empty() => {
             format!("{} keys={keys:?}", words::body(body))

@@ -183,7 +183,7 @@ impl<'a> Pass<'a> {
                 // Entries that are matched by content may have gone to an equal request.
                 let may_be_own = |entry: &Committed| {
                     (operation.invoked..=operation.completed).contains(&entry.at)
-                        && matches!(&entry.command, Command::Client(call) if *call == operation.call)
+                        && matches!(&entry.command, Command::Client(it) if *it == operation.call)
                 };
                 let (rule, fact) = match self.entries.iter().any(may_be_own) {
                     true => {

@@ -27,8 +27,9 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     /// Says `only 1 of 3 voters`, unless the hosts that count are a quorum for the entry at an
-    /// index. A change takes effect when it is applied, and only one can be pending. So the voters
-    /// are those after the last change before that entry, or those before that change.
+    /// index. A change takes effect when it is applied. So the voters are those after their last
+    /// change before that entry, or those before that change. A quorum of still older voters need
+    /// not overlap with the present one (Ongaro's dissertation, section 4.1).
     fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
         let shortfall = |voters: Vec<u64>| {
             let count =
@@ -37,11 +38,13 @@ impl Cluster<'_> {
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
-        let last = self.members.changes().take_while(|change| change.index < index).last()?;
+        let voters_before = |index: u64| self.members.after(index - 1).members.voters();
+        let earlier = self.members.changes().take_while(|change| change.index < index);
+        let last = earlier.filter(|it| it.members.voters() != voters_before(it.index)).last()?;
         let text = shortfall(last.members.voters())?;
         // The founders have applied the changes of term 1 before any election.
         if self.log[last.index as usize - 1].term > 1 {
-            shortfall(self.members.after(last.index - 1).members.voters())?;
+            shortfall(voters_before(last.index))?;
         }
         Some(text)
     }

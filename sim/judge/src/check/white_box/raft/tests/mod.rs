@@ -173,7 +173,8 @@ fn a_promoted_learner_has_a_non_empty_log() {
 }
 
 /// The findings for three founders and a fourth member, of which only the leader and a `helper`
-/// sync. The leader is always in time. The helper's vote and its entry are late by so much.
+/// sync. The leader is always in time. The helper's vote and its entry are late by so much. The last
+/// change of members only updates a URL.
 fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
     let mut script = crate::check::tests::script::Script::new();
     let op = script.put(10, 20, "k", "v", 2);
@@ -185,12 +186,15 @@ fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<
         committed(0, index, 1 + index / 4, Command::ConfChange { what: String::new(), change })
     };
     let mut log = Vec::from_iter((1..=4).map(add));
-    log.push(Committed { op: Some(op), ..committed(9, 5, 3, Command::Client(put.call.clone())) });
+    let update = MembershipChange::Update { member: 11, peer_urls: vec!["http://new".to_owned()] };
+    let change = Command::ConfChange { what: String::new(), change: Some(update) };
+    log.push(committed(0, 5, 2, change));
+    log.push(Committed { op: Some(op), ..committed(9, 6, 3, Command::Client(put.call.clone())) });
     let all = [
-        (0, 1, (2, 4)),
-        (helper, 5 + late[0], (2, 4)),
-        (0, 9, (3, 5)),
-        (helper, put.completed.0 + late[1], (3, 5)),
+        (0, 1, (2, 5)),
+        (helper, 5 + late[0], (2, 5)),
+        (0, 9, (3, 6)),
+        (helper, put.completed.0 + late[1], (3, 6)),
     ];
     let syncs = all.map(|(member, at, last)| WalSync {
         at: Time(at),

@@ -1,6 +1,7 @@
 //! Support for running real `etcd` and `detcd` binaries: their releases, flags, logs and tools.
 
 mod ask;
+mod checksum;
 mod flags;
 pub mod log;
 mod obtain;
@@ -16,6 +17,7 @@ pub use detsim_record::Release;
 use detsim_world::WorldError;
 use thiserror::Error;
 
+pub use self::checksum::sha256;
 pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
 pub use self::obtain::{is_release, obtain};
 pub use self::server::{Server, choose, identify};

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use detsim_language::flags::SERVER;
 use detsim_record::Release;
 use detsim_world::Launch;
-use sha2::{Digest, Sha256};
 
 use crate::ServerError;
 
@@ -65,11 +64,9 @@ impl Server {
     /// If it cannot be read.
     pub fn sha256(&self) -> Result<&str, ServerError> {
         let read = || {
-            let mut hasher = Sha256::new();
             File::open(&self.program)
-                .and_then(|mut file| std::io::copy(&mut file, &mut hasher))
-                .map_err(|error| ServerError::unusable(&self.program, error))?;
-            Ok(format!("{:x}", hasher.finalize()))
+                .and_then(crate::sha256)
+                .map_err(|error| ServerError::unusable(&self.program, error))
         };
         self.sha256.get_or_init(read).as_deref().map_err(Clone::clone)
     }

@@ -11,9 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use detsim_client::app;
 use detsim_guest::abi::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
+use detsim_servers::sha256;
 use detsim_world::{Program, WorldError};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 /// The variable that names a folder in which guests find the system's folders, instead of `/`.
 const SYSROOT: &str = "DETSIM_SYSROOT";
@@ -109,11 +109,7 @@ impl Inputs {
         if let Some((_, folder)) = &self.only {
             return known.map(|sum| (folder.join(&sum), sum));
         }
-        let sum = known.or_else(|| {
-            let mut hasher = Sha256::new();
-            std::io::copy(&mut std::fs::File::open(real(name)).ok()?, &mut hasher).ok()?;
-            Some(format!("{:x}", hasher.finalize()))
-        })?;
+        let sum = known.or_else(|| std::fs::File::open(real(name)).and_then(sha256).ok())?;
         Some((real(name), self.lock().get_mut(name)?.sha256.insert(sum).clone()))
     }
 
@@ -129,8 +125,9 @@ impl Inputs {
 
 /// Sums up the contents with these checksums, wherever they were: `12 sha256=9f86d081884c7d65`.
 pub(crate) fn summary(sums: &BTreeSet<String>) -> String {
-    let all = sums.iter().fold(Sha256::new(), Digest::chain_update).finalize();
-    format!("{} sha256={all:.16x}", sums.len())
+    let joined = String::from_iter(sums.iter().map(String::as_str));
+    let all = sha256(joined.as_bytes()).expect("reading from memory cannot fail");
+    format!("{} sha256={all:.16}", sums.len())
 }
 
 fn real(name: &str) -> PathBuf {

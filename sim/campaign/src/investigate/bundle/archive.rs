@@ -13,7 +13,6 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 /// The version of the format.
 pub const FORMAT: u64 = 2;
@@ -53,7 +52,7 @@ pub struct Archive {
 }
 
 pub fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    detsim_servers::sha256(bytes).expect("reading from memory cannot fail")
 }
 
 impl Archive {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use regex::Regex;
+use regex_lite::Regex;
 
 use crate::support::grpc::Client;
 use crate::support::member::{Cluster, Member, Scratch, both_servers, detcd, exchange, free_port};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use regex::{Regex, RegexSet};
+use regex_lite::Regex;
 use serde_json::{Map, Value};
 
 use crate::support::grpc::Client;
@@ -253,7 +253,8 @@ fn only_etcds(programs: &[PathBuf]) -> BTreeSet<String> {
     }
     let lines = include_str!("../conformance/differences").lines();
     let patterns = lines.filter_map(|line| line.strip_prefix("log ")?.split(" => ").next());
-    let listed = RegexSet::new(patterns.map(|it| format!("^({it})$"))).expect("they are regexes");
+    let listed = format!("^({})$", Vec::from_iter(patterns).join("|"));
+    let listed = Regex::new(&listed).expect("they are regexes");
     let lacking = all[0].difference(&all[all.len() - 1]);
     // A busy machine makes some call of etcd's slow in every life. Another test compares these.
     let slow = ["warn request stats", "warn apply request took too long"];

@@ -4,7 +4,7 @@
 use std::os::unix::fs::FileExt;
 
 use detcd_os::usage::anonymous_bytes;
-use regex::Regex;
+use regex_lite::Regex;
 
 use crate::support::member::{Cluster, Member, Scratch, detcd};
 

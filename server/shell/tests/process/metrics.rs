@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use detcd::proto::raftpb;
 use prost::Message as _;
-use regex::Regex;
+use regex_lite::Regex;
 use scripts::peers;
 
 use crate::cluster::peer_port::{answer, cluster_id, introduction};

@@ -7,7 +7,7 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::TABLE;
-use regex::Regex;
+use regex_lite::Regex;
 use scripts::peers;
 
 use crate::support::member::{

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 
-use regex::Regex;
+use regex_lite::Regex;
 use scripts::peers;
 
 use crate::support::ctl::printed;

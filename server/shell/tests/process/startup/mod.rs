@@ -12,7 +12,7 @@ use std::process::Command;
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Shape, file_keys, find};
-use regex::bytes::Regex;
+use regex_lite::Regex;
 use scripts::peers;
 
 use self::cases::{Case, FILE, Setting, Source};
@@ -186,19 +186,28 @@ fn whole_configurations_mean_what_they_mean_to_etcd() {
     });
 }
 
+/// The JSON tag or the exported field whose entry in a Go binary begins with these bytes.
+fn tag_or_field(bytes: &[u8]) -> Option<String> {
+    let is_of_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
+    let name = match bytes {
+        // An exported name follows a byte of flags and its length.
+        [1 | 3, length @ 2..32, b'A'..=b'Z', ..] => bytes.get(2..2 + usize::from(*length))?,
+        _ => bytes.strip_prefix(b"json:\"")?.split(|byte| !is_of_name(byte)).next()?,
+    };
+    let is_name = !name.is_empty() && name.iter().all(is_of_name);
+    is_name.then(|| String::from_utf8_lossy(name).into_owned())
+}
+
 /// The names of Go's struct fields and JSON tags are in the binary. Those that detcd does not take
 /// for keys get a value that fits no type, in every section, and etcd must not mind.
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcd_has_no_flag_or_key_that_detcd_lacks() {
     Comparison::run("etcd_has_no_flag_or_key_that_detcd_lacks", |both| {
-        let found = |pattern: &str, bytes: &[u8]| -> BTreeSet<String> {
-            let pattern = Regex::new(pattern).expect("it is one");
-            let names = pattern.captures_iter(bytes).map(|found| found[1].to_vec());
-            names.map(|name| String::from_utf8(name).expect("it is ASCII")).collect()
-        };
         let help = Command::new(&both.etcd).arg("--help").output().expect("etcd runs").stdout;
-        let mut names = found(r"(?m)^\s+--([a-z][a-z0-9-]+)", &help);
+        let help = String::from_utf8(help).expect("it is text");
+        let flag = Regex::new(r"(?m)^\s+--([a-z][a-z0-9-]+)").expect("it is one");
+        let mut names = BTreeSet::from_iter(flag.captures_iter(&help).map(|it| it[1].to_owned()));
         assert!(names.len() > 80, "{names:?}");
         let compat = both.compat;
         for name in names.iter().filter(|name| find(name, compat).is_none()) {
@@ -207,10 +216,7 @@ fn etcd_has_no_flag_or_key_that_detcd_lacks() {
         }
         if both.is_exhaustive {
             let binary = std::fs::read(&both.etcd).expect("it is a file");
-            names.extend(found(r#"(?-u)json:"([\w-]+)"#, &binary));
-            // An exported name follows a byte of flags and its length.
-            let fields = found(r"(?-u)[\x01\x03]([\x02-\x1f][A-Z]\w+)", &binary).into_iter();
-            names.extend(fields.filter_map(|it| Some(it.get(1..=it.as_bytes()[0].into())?.into())));
+            names.extend((0..binary.len()).filter_map(|at| tag_or_field(&binary[at..])));
             assert!(names.contains("ClientTLSInfo") && names.contains("allowed-cn"));
         }
         let keys = file_keys(compat);

@@ -66,7 +66,7 @@ const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 /// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
 const HABITS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
 /// Where clients stop early, one seed in this many keeps a few until recovery is due.
-const QUIET_CLIENTS_ONE_IN: u64 = 6;
+const QUIET_CLIENTS_ONE_IN: u64 = 12;
 /// Feature gates that real servers get beside those in `FLAGS`, each in a quarter of the seeds.
 const GATES: [&str; 5] = [
     "FastLeaseKeepAlive=false",

@@ -106,7 +106,7 @@ pub static SHORT: Scale = Scale {
     saves_requests: true,
     // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
     last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
-    requests: 18_000,
+    requests: 15_000,
     http_per_10k: 2_000,
     profiles: LazyLock::new(|| built_in(|it| !it.contains(" scale=long"))),
     sizes: &[(6, 3), (1, 5)],

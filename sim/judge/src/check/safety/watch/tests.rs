@@ -201,6 +201,20 @@ fn a_creation_may_overtake_the_progress_of_a_shared_stream_if_no_event_is_skippe
 }
 
 #[test]
+fn only_progress_that_a_creation_has_overtaken_may_precede_a_compaction_error() {
+    let found = |stream, progress| {
+        let mut store = store();
+        store.ok(60, 61, Call::Compact { revision: 4, physical: false }, 6, Body::Compact);
+        let asked = Watch { key: Blob::text("c"), stream, ..all() };
+        let error = WatchMessage { canceled: true, compact_revision: 4, ..WatchMessage::default() };
+        rules(watch(store, asked, vec![created(5), reported(progress), error]))
+    };
+    assert_eq!(found(1, 5), [""; 0]);
+    assert_eq!(found(0, 5), ["cancel-reason"]);
+    assert_eq!(found(1, 6), ["cancel-reason"]);
+}
+
+#[test]
 fn events_must_match_the_timeline() {
     let mut wrong = batches();
     wrong[2].events[0].kv.value = Blob::text("x");

@@ -533,6 +533,7 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::Bookmarkable, text);
         }
+        let may_be_premature = may_be_overtaken && self.last.is_none();
         if !self.has_diverged
             && let Some(missing) = self.owed_before(reported + 1)
         {
@@ -541,7 +542,7 @@ impl<'a> WatchState<'a> {
                  at revision {}",
                 missing.kv.key, missing.kv.mod_revision
             );
-            if may_be_overtaken && self.last.is_none() {
+            if may_be_premature {
                 // The events may still follow, and are checked as if it had not come.
                 return self.violate(Rule::OvertakenProgress, text);
             }
@@ -549,7 +550,8 @@ impl<'a> WatchState<'a> {
             self.violate(Rule::Bookmarkable, text);
         }
         self.progress = self.progress.max(reported);
-        if reported >= self.next {
+        // The member may not have looked at this watch yet, and may still find it compacted.
+        if reported >= self.next && !may_be_premature {
             self.next = reported + 1;
             self.delivered_of_next = 0;
         }

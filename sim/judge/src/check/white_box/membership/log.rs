@@ -77,11 +77,11 @@ pub struct Rules<'a> {
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
     pub(crate) fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
-        let (at, is_inferred) = (Time::ZERO, rules.statuses.is_some());
+        let is_inferred = rules.statuses.is_some();
         let first = Configuration {
             index: 0,
-            at,
-            applied_by: at,
+            at: Time::ZERO,
+            applied_by: Time::ZERO,
             change: None,
             members: Members::default(),
         };
@@ -109,7 +109,8 @@ impl Log {
                 _ => None,
             };
             if change.is_some() {
-                let (index, at, members) = (entry.index, entry.at, members.clone());
+                let Committed { index, at, .. } = **entry;
+                let members = members.clone();
                 let shows = |status: &&StatusSample| {
                     status.cluster == entry.cluster && status.applied >= index
                 };

@@ -13,9 +13,6 @@ use detsim_record::{
 use super::Raft;
 use crate::check::white_box::membership::{Log, logs};
 
-/// By member: ascending values, each with the time at which it first had one as high on disk.
-type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;
-
 /// The voters of one cluster, and what their WALs have held.
 struct Cluster<'a> {
     log: &'a [Committed],
@@ -85,36 +82,31 @@ impl Raft<'_> {
                 continue;
             }
             let (term, vote) = before.vote;
-            let wrong = if next.vote.0 < term {
-                Some((Rule::TermMonotone, format!("term {} after term {term}", next.vote.0)))
+            self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
+            let (rule, what) = if next.vote.0 < term {
+                (Rule::TermMonotone, format!("term {} after term {term}", next.vote.0))
             } else if next.vote.0 == term && vote != 0 && next.vote.1 != vote {
-                Some((
+                (
                     Rule::VoteOnce,
                     format!("the vote {:x} after {vote:x} in term {term}", next.vote.1),
-                ))
+                )
             } else if next.commit < before.commit && !has_restarted {
-                Some((
+                (
                     Rule::CommitMonotone,
                     format!("commit index {} after {}", next.commit, before.commit),
-                ))
+                )
             } else if next.last.1 < before.commit.min(before.last.1) && !has_restarted {
-                Some((
+                (
                     Rule::CommittedReplaced,
                     format!("entry {} again, which was committed", next.last.1),
-                ))
+                )
             } else if longest < Some(next.commit) && before.commit < next.commit {
-                Some((
-                    Rule::CommitBeyondLog,
-                    format!("commit index {}, beyond every log,", next.commit),
-                ))
+                (Rule::CommitBeyondLog, format!("commit index {}, beyond every log,", next.commit))
             } else {
-                None
+                continue;
             };
-            self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
-            if let Some((rule, what)) = wrong {
-                let text = format!("{} has written {what} to its WAL", self.name(next.member));
-                self.violate(rule, vec![next.member], next.at, text);
-            }
+            let text = format!("{} has written {what} to its WAL", self.name(next.member));
+            self.violate(rule, vec![next.member], next.at, text);
         }
     }
 
@@ -137,19 +129,20 @@ impl Raft<'_> {
 
     fn entries_synced(&mut self, cluster: &Cluster<'_>) {
         let Cluster { log, syncs, .. } = cluster;
-        let mut marks = Marks::new();
+        // For each member, the syncs that took its log further than it had ever been.
+        let mut advances = BTreeMap::<_, Vec<&WalSync>>::new();
         for sync in syncs {
-            let own = marks.entry(sync.member).or_default();
-            own.extend(
-                own.last().is_none_or(|it| it.0 < sync.last).then_some((sync.last, sync.at)),
-            );
+            let own = advances.entry(sync.member).or_default();
+            if own.last().is_none_or(|latest| latest.last < sync.last) {
+                own.push(sync);
+            }
         }
         let shortfall = |entry: &Committed, by: Time| {
             cluster.shortfall(entry.index, |host| {
-                let first = marks.get(&host).and_then(|own| {
-                    own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
+                let first = advances.get(&host).and_then(|own| {
+                    own.get(own.partition_point(|sync| sync.last < (entry.term, entry.index)))
                 });
-                first.is_some_and(|it| it.1 <= by)
+                first.is_some_and(|sync| sync.at <= by)
             })
         };
         for sync in syncs {

@@ -85,9 +85,5 @@ fn is_half_open(history: &History, app: &App, operation: &Operation) -> bool {
     let mut dropped = facts.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
     dropped
         .any(|it| open.contains(&it.at) && links.iter().any(|link| it.fault.links.contains(link)))
-        || facts
-            .processes
-            .power_losses
-            .iter()
-            .any(|(at, host)| *host == operation.member && open.contains(at))
+        || facts.processes.lost_power(operation.member).any(|at| open.contains(&at))
 }

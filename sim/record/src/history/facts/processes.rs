@@ -94,6 +94,11 @@ impl Processes {
         self.downtimes.iter().filter(move |down| down.host == host).map(|down| down.from)
     }
 
+    /// When a host lost power.
+    pub fn lost_power(&self, host: MemberIndex) -> impl Iterator<Item = Time> {
+        self.power_losses.iter().filter(move |(_, own)| *own == host).map(|(at, _)| *at)
+    }
+
     /// When a host got other data.
     pub fn data_changed(&self, host: MemberIndex) -> impl Iterator<Item = Time> {
         self.data_changes.iter().filter(move |change| change.host == host).map(|change| change.at)

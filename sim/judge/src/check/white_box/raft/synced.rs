@@ -76,8 +76,10 @@ impl Raft<'_> {
             let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
             let is_between = |at: Time| (before.at..=next.at).contains(&at);
             let has_restarted = processes.starts(next.member).any(is_between);
-            let has_other_data =
-                processes.data_changed(next.member).any(is_between) || faults.has_damaged(next.at);
+            // The WAL is read when any file is synced, so its last state may not be durable yet.
+            let has_other_data = processes.lost_power(next.member).any(is_between)
+                || processes.data_changed(next.member).any(is_between)
+                || faults.has_damaged(next.at);
             if has_restarted && has_other_data {
                 continue;
             }

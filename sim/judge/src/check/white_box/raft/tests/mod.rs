@@ -232,6 +232,38 @@ fn a_real_leader_may_not_have_applied_the_last_change_of_voters() {
 }
 
 #[test]
+fn only_a_power_loss_can_take_back_the_last_hard_state() {
+    use crate::check::tests::script::{Script, us};
+    use detsim_record::FaultEvent::{Ended, PowerLost, Started};
+    let member = MemberIndex(0);
+    let violated = |crash| {
+        let mut script = Script::new();
+        for (at, fault_events) in [(10, crash), (20, vec![Started(member)])] {
+            let event = detsim_record::NemesisEvent {
+                at: us(at),
+                members: vec![member],
+                what: String::new(),
+                fault_events,
+            };
+            script.history.nemesis_events.push(event);
+        }
+        let syncs = [(5, 3), (30, 2)].map(|(at, term)| WalSync {
+            at: us(at),
+            cluster: 1,
+            member,
+            vote: (term, 10),
+            last: (2, 9),
+            commit: 7,
+        });
+        let internals = Internals { syncs: syncs.into(), is_inferred: true, ..Default::default() };
+        let findings = check(&script.history, Some(&internals)).findings;
+        Vec::from_iter(findings.into_iter().map(|finding| finding.rule))
+    };
+    assert_eq!(violated(vec![Ended(member)]), ["term-monotone"]);
+    assert_eq!(violated(vec![Ended(member), PowerLost(member)]), [""; 0]);
+}
+
+#[test]
 fn the_hard_state_in_a_wal_only_advances() {
     let history = crate::check::tests::script::Script::new().history;
     let violated = |vote, last, commit| {

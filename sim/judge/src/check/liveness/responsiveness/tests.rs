@@ -5,7 +5,7 @@ use std::time::Duration;
 use detsim_record::samples::indices;
 use detsim_record::{
     Blob, Body, Call, DeleteRange, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId,
-    RaftEvent, RaftFact, RaftRole, RaftState, Ready, Time, Txn, TxnOp,
+    ProcessExit, RaftEvent, RaftFact, RaftRole, RaftState, Ready, Time, Txn, TxnOp,
 };
 
 use super::*;
@@ -343,6 +343,23 @@ fn a_recently_restarted_voter_does_not_count_for_member_add() {
     }
 }
 
+/// A member's process ends by itself.
+fn exit(script: &mut Script, at: u64, member: usize) {
+    let member = MemberIndex(member);
+    change(script, at, vec![FaultEvent::Ended(member)]);
+    let exit = ProcessExit { at: ms(at), member, requested: true, ..ProcessExit::default() };
+    script.history.exits.push(exit);
+}
+
+#[test]
+fn a_leader_that_is_killed_while_it_stops_owes_no_transfer() {
+    let mut script = led();
+    let fault = fault(FaultKind::Stop, &[0], &[]);
+    change(&mut script, 20_000, vec![FaultEvent::Happens { fault, effect: Default::default() }]);
+    change(&mut script, 20_018, vec![FaultEvent::Ended(MemberIndex(0))]);
+    assert_eq!(rules(&script), Vec::<String>::new());
+}
+
 #[test]
 fn a_stopping_leader_transfers_leadership_before_it_exits() {
     for (member, successor, down, is_found) in [
@@ -364,7 +381,7 @@ fn a_stopping_leader_transfers_leadership_before_it_exits() {
             follow(&mut script, at, 1, 2);
             script.internals.raft.last_mut().unwrap().term = 3;
         }
-        change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(member))]);
+        exit(&mut script, 27_000, member);
         let expected: &[&str] = if is_found { &["no-successor"] } else { &[] };
         assert_eq!(rules(&script), expected, "{member} stops, {successor:?}, {down:?} is down");
     }
@@ -381,7 +398,7 @@ fn no_transfer_is_required_while_followers_restart() {
         change(&mut script, 20_000, vec![FaultEvent::Started(MemberIndex(follower))]);
         follow(&mut script, 20_100, follower, 1);
     }
-    change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(0))]);
+    exit(&mut script, 27_000, 0);
     assert_eq!(rules(&script), Vec::<String>::new());
 }
 
@@ -394,7 +411,7 @@ fn a_leader_that_is_stopped_with_others_may_hand_over_to_one_of_them() {
             effect: Default::default(),
         };
         change(&mut script, 20_000, vec![requested]);
-        change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(0))]);
+        exit(&mut script, 27_000, 0);
         assert_eq!(!rules(&script).is_empty(), is_found, "{stopped:?}");
     }
 }

@@ -17,10 +17,11 @@ pub(super) fn check(
         &history.facts().processes.shutdowns
     {
         let voters = health.voters(member, requested);
-        if ended == Time::NEVER || voters.len() <= 1 {
+        // A kill or a power loss may have cut the shutdown short.
+        let has_exited = history.exits.iter().any(|exit| exit.member == member && exit.at == ended);
+        if !has_exited || voters.len() <= 1 {
             continue;
         }
-        let states = || internals.raft.iter().filter(|state| state.at <= ended);
         // The states may be those of an earlier process, and of another cluster after a restore.
         let mut leaderships = health.leaderships.iter();
         let Some(led) = leaderships.find(|led| led.member == member && led.holds(requested)) else {
@@ -28,7 +29,10 @@ pub(super) fn check(
         };
         let has_successor =
             health.leaderships.iter().any(|next| next.from <= ended && next.term > led.term);
-        let mut own = states().filter(|it| it.member == member && it.at >= requested);
+        let mut own = internals
+            .raft
+            .iter()
+            .filter(|it| it.member == member && (requested..=ended).contains(&it.at));
         let is_deposed = own.any(|state| state.role != RaftRole::Leader);
         // An event in the meantime may have aborted the transfer.
         let intervenes = |window: &&Window| {

@@ -281,9 +281,9 @@ impl Members {
         let each = |(id, known): (&u64, &Attributes)| {
             let unknown = || "?".to_owned();
             let name = known.name.clone().unwrap_or_else(unknown);
-            let [peers, clients] = [&known.peer_urls, &known.client_urls]
+            let urls = [&known.peer_urls, &known.client_urls]
                 .map(|urls| urls.as_ref().map_or_else(unknown, |urls| urls.join(" ")));
-            member(*id, &name, [&peers, &clients], known.is_learner)
+            member(*id, &name, urls, known.is_learner)
         };
         listed(self.members.iter().map(each))
     }
@@ -297,15 +297,16 @@ fn is_among(url: &str, urls: &[String]) -> bool {
 /// Describes a reply's list in the format of `Members::words`.
 pub(super) fn words(entries: &[MemberEntry]) -> String {
     listed(entries.iter().map(|entry| {
-        let (peers, clients) = (entry.peer_urls.join(" "), entry.client_urls.join(" "));
-        member(entry.id, &entry.name, [&peers, &clients], entry.is_learner)
+        let urls = [&entry.peer_urls, &entry.client_urls].map(|urls| urls.join(" "));
+        member(entry.id, &entry.name, urls, entry.is_learner)
     }))
 }
 
-fn member(id: u64, name: &str, [peers, clients]: [&str; 2], is_learner: bool) -> String {
+fn member(id: u64, name: &str, [peers, clients]: [String; 2], is_learner: bool) -> String {
     let role = if is_learner { "learner" } else { "voter" };
-    let word = |text: &str| if text.is_empty() { "none".to_owned() } else { text.to_owned() };
-    format!("{role} {id:x} ({}, peers {}, clients {})", word(name), word(peers), word(clients))
+    let [name, peers, clients] =
+        [name, &peers, &clients].map(|text| if text.is_empty() { "none" } else { text });
+    format!("{role} {id:x} ({name}, peers {peers}, clients {clients})")
 }
 
 fn listed(members: impl Iterator<Item = String>) -> String {

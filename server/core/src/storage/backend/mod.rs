@@ -286,15 +286,14 @@ impl Backend {
         Ok(image)
     }
 
-    /// Replaces the database with the one received for `index`, and drops all pins. The snapshot's
-    /// log record must already be durable.
+    /// Replaces the database with the one received for `index`. The snapshot's log record must
+    /// already be durable. Pins keep the old file open, so that a backup can finish, as in etcd.
     ///
     /// # Errors
     ///
     /// If the received file is missing or cannot be renamed or opened, or older ones cannot be
     /// removed.
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
-        self.pins.clear();
         self.arrived.clear();
         let open = self.received.remove(&index);
         let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);

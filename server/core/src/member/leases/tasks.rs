@@ -31,8 +31,8 @@ const CALL_PAUSE: Duration = Duration::from_millis(50);
 const LISTING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The limit on queued renewals per stream: ten for each of 100,000 leases, since clients resend
-/// renewals that are not answered soon.
-pub const RENEWALS_MAX: usize = 1_000_000;
+/// renewals that are not answered soon. Unit tests reach a lower limit in less time.
+pub const RENEWALS_MAX: usize = if cfg!(test) { 100_000 } else { 1_000_000 };
 
 /// The origin of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -143,10 +143,9 @@ struct SuiteArgs {
     /// be built with the patch.
     #[arg(long, value_name = "FILE")]
     diff: Option<PathBuf>,
-    /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that
-    /// it passes, and a known defect fails a run if only the patched server shows it. Without
-    /// `--diff`, the functions that differ count as changed, so build both with the same Go and
-    /// settings.
+    /// The server without the patch: `etcd=PATH`. A known defect then fails a run if only the
+    /// patched server shows it. Without `--diff`, the functions that differ count as changed, so
+    /// build both with the same Go and settings.
     #[arg(long, value_name = "NAME=PATH")]
     base: Option<String>,
     /// Do not measure which lines of a sandboxed etcd are executed. That changes no run.

@@ -4,7 +4,7 @@ use detsim::Json;
 use detsim_record::{Operation, RunRecord};
 use serde_json::Value;
 
-use super::{Workdir, assert_prints, failed_in_the_sandbox, printed, read, write};
+use super::{Workdir, assert_prints, failed_in_the_sandbox, read, write};
 
 const START: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
                      expect all ready\n";
@@ -169,12 +169,4 @@ fn a_patch_is_blamed_only_for_what_its_base_does_not_show() {
     let own = format!("{sweep} it --accept 18089,19179");
     workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known defect 18089"]);
     workdir.check(&format!("{own} --base etcd=3.5"), 1, &["with none of 20 on the base"]);
-    let built_in = format!("{sweep} --budget 45s");
-    workdir.check(
-        &format!("{built_in} --base etcd=3.5"),
-        1,
-        &["etcd/compaction-drops-deletion", "built-in scenarios"],
-    );
-    let same = printed(&workdir, &format!("{built_in} --base etcd=3.5.0"));
-    assert!(!same.contains("etcd/compaction-drops-deletion"), "{same}");
 }

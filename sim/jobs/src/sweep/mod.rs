@@ -17,7 +17,6 @@ use std::time::Duration;
 use detsim::capability::Capability;
 use detsim::check::Checker;
 use detsim::language::Script;
-use detsim::language::ast::Statement;
 use detsim::language::value::{show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
@@ -25,7 +24,7 @@ use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
 use detsim::swarm::states::{STATES, overlaps};
 use detsim_campaign::demands::Gate;
-use detsim_campaign::job::{Job, Keep, run_in, run_within};
+use detsim_campaign::job::{Job, Keep, run_in};
 use detsim_campaign::library::{Form, Loaded};
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::{Goal, rough_duration};
@@ -58,9 +57,6 @@ pub(crate) const OWN_FILES: [&str; 6] =
     [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.
 const BUDGET: Duration = Duration::from_secs(60);
-
-/// The built-in scenarios get one part in so many of the budget for a patched server.
-const BUILT_IN_ONE_IN: u32 = 3;
 
 /// What to sweep. By default, generated scenarios run for a minute, and no failure is shrunk.
 #[derive(Clone, Debug, Default)]
@@ -211,8 +207,6 @@ enum Task<'a> {
     /// The scenario that this seed generates.
     Generated(u64),
     Given(Job<'a>),
-    /// A built-in scenario, on a patched server.
-    BuiltIn(Job<'a>),
 }
 
 /// Does the runs that `recorder` does not have yet.
@@ -234,31 +228,24 @@ fn run(
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all =
         shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
-    // The number of built-in scenarios is not known in advance.
-    let runs = all.filter(|_| suite.base.is_none()).map(|it| it.saturating_sub(done.len() as u64));
+    let runs = all.map(|all| all.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: options.budget(), least: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
-    let mut tasks = in_turns(given.flatten().filter(left), generated);
-    let base = suite.base.as_ref().filter(|_| suite.generates && shard.is_first());
-    let share = options.budget().map_or(Duration::MAX, |it| it / BUILT_IN_ONE_IN);
-    let built_in =
-        base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
-    // The first seed precedes the built-in scenarios, so that it runs whatever they take.
-    let first = Vec::from_iter(tasks.by_ref().take(base.map_or(0, |_| per_seed as usize)));
     let fixed = fixed.into_iter().filter(left).map(Task::Given);
-    let tasks = fixed.chain(first).chain(built_in).chain(tasks);
+    let tasks = fixed.chain(in_turns(given.flatten().filter(left), generated));
     let profile = options.apps.save(&recorder.folder, context.registry);
     let work = |task| {
         let (swept, record) =
             sweep_one(context, &task, suite, profile.as_deref(), options.repeated_per_10k);
-        let counts = observe(&task, &record, suite);
+        if let Task::Given(job) = task {
+            suite.observe(job.scenario, record.verdict);
+        }
         let selected = swept.summary.has_failed() || context.monitor.wants_runs();
-        counts.then(|| (swept, selected.then(|| Box::new(record))))
+        (swept, selected.then(|| Box::new(record)))
     };
-    campaign.run_each(tasks, goal, work, |done| {
-        let Some((swept, record)) = done else { return Verdict::Skipped };
+    campaign.run_each(tasks, goal, work, |(swept, record)| {
         let verdict = swept.summary.verdict;
         if options.announces_scenarios {
             context.monitor.announce(&swept.script);
@@ -267,18 +254,7 @@ fn run(
         record.iter().for_each(|record| campaign.show_run(record, &suite.choice, again));
         verdict
     });
-    recorder.head.left_out.extend(base.and_then(|it| it.left_out(&recorder.results.runs)));
     recorder.results.sort();
-}
-
-/// Takes note of a run for the choice of later ones. Returns whether it belongs in the results.
-fn observe(task: &Task<'_>, record: &RunRecord, suite: &Suite) -> bool {
-    match task {
-        Task::Generated(_) => {}
-        Task::Given(job) => suite.observe(job.scenario, record.verdict),
-        Task::BuiltIn(job) => return suite.base.iter().all(|it| it.counts(job.scenario, record)),
-    }
-    true
 }
 
 /// Both kinds of runs, in the order of their seeds.
@@ -323,10 +299,6 @@ fn sweep_one(
             (*job, Default::default(), text(job.scenario))
         }
         Task::Given(job) => (*job, Default::default(), String::new()),
-        Task::BuiltIn(job) => {
-            let script = job.scenario.script.before_cluster(Statement::Seed(job.seed));
-            (*job, Default::default(), script.to_string())
-        }
         Task::Generated(seed) => {
             let drawn = suite.swarm.draw(*seed);
             generated = Loaded::generated(drawn.script, context.registry);
@@ -341,10 +313,7 @@ fn sweep_one(
     let covered = suite.meter.as_ref().map(code::Meter::begin_run);
     let covering = covered.clone().map(|it| choice.covering(it));
     let measured = covering.as_ref().unwrap_or(choice);
-    let mut record = match task {
-        Task::BuiltIn(_) => run_within(&job, measured, None, base::CPU_TIME_MAX),
-        _ => run_in(measured, job.scenario, job.seed),
-    };
+    let mut record = run_in(measured, job.scenario, job.seed);
     let regression =
         suite.base.as_ref().and_then(|it| it.regression(choice, job.scenario, &record));
     if let Some((why, strict)) = &regression {

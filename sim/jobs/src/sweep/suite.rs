@@ -95,12 +95,8 @@ impl Suite {
         let profiles = own.chain(generates.then(|| swarm.scale.profiles()).into_iter().flatten());
         let entered = Vec::from_iter(profiles.filter_map(|it| it.subject.enters.as_deref()));
         let meter = Meter::new(&options.code, &choice, &entered)?;
-        let base = options
-            .code
-            .base
-            .as_ref()
-            .map(|it| Base::new(context, it, &choice, swarm.accept.as_deref()))
-            .transpose()?;
+        let base =
+            options.code.base.as_ref().map(|it| Base::new(context, it, &choice)).transpose()?;
         let skips = Mutex::default();
         Ok(Suite { generates, scenarios, choice, swarm, demands, meter, base, swarms, skips })
     }

@@ -173,8 +173,8 @@ fn a_promoted_learner_has_a_non_empty_log() {
 }
 
 /// The findings for three founders and a fourth member, of which only the leader and a `helper`
-/// sync. The leader is always in time. The helper's vote and its entry are late by so much. The last
-/// change of members only updates a URL.
+/// sync. The leader is always in time. The helper's vote and its entry are late by so much. The
+/// last change of members only updates a URL.
 fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
     let mut script = crate::check::tests::script::Script::new();
     let op = script.put(10, 20, "k", "v", 2);
@@ -236,17 +236,10 @@ fn only_a_power_loss_can_take_back_the_last_hard_state() {
     use crate::check::tests::script::{Script, us};
     use detsim_record::FaultEvent::{Ended, PowerLost, Started};
     let member = MemberIndex(0);
-    let violated = |crash| {
+    let violated = |crash: &[_]| {
         let mut script = Script::new();
-        for (at, fault_events) in [(10, crash), (20, vec![Started(member)])] {
-            let event = detsim_record::NemesisEvent {
-                at: us(at),
-                members: vec![member],
-                what: String::new(),
-                fault_events,
-            };
-            script.history.nemesis_events.push(event);
-        }
+        script.nemesis_event(10, 0, crash);
+        script.nemesis_event(20, 0, &[Started(member)]);
         let syncs = [(5, 3), (30, 2)].map(|(at, term)| WalSync {
             at: us(at),
             cluster: 1,
@@ -259,8 +252,8 @@ fn only_a_power_loss_can_take_back_the_last_hard_state() {
         let findings = check(&script.history, Some(&internals)).findings;
         Vec::from_iter(findings.into_iter().map(|finding| finding.rule))
     };
-    assert_eq!(violated(vec![Ended(member)]), ["term-monotone"]);
-    assert_eq!(violated(vec![Ended(member), PowerLost(member)]), [""; 0]);
+    assert_eq!(violated(&[Ended(member)]), ["term-monotone"]);
+    assert_eq!(violated(&[Ended(member), PowerLost(member)]), [""; 0]);
 }
 
 #[test]

@@ -71,9 +71,9 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     let until = until.max(runner.world.now().after(runner.time_limit(BEYOND)));
     runner.history.survivors.clear();
     let mut clusters = runner.cluster.clusters();
-    clusters.iter_mut().for_each(|cluster| leave_out_strangers(runner, cluster));
-    for cluster in &clusters {
+    for cluster in &mut clusters {
         let leads = await_agreement(runner, cluster, until)?;
+        leave_out_strangers(runner, cluster);
         // A removal that timed out may have been committed after the last list of members.
         let is_unsure = |member: &Member| member.is_stray() && member.is_in_configuration();
         runner.cluster.is_config_doubtful |=
@@ -162,6 +162,8 @@ fn await_agreement(
         runner.control().note_joined();
         let mut members = cluster.to_vec();
         members.retain(|member| !runner.cluster[*member].is_stray());
+        // Another cluster may still be electing its leader, so this is decided anew each time.
+        leave_out_strangers(runner, &mut members);
         runner.control().agreed_leader(&members).is_some()
     };
     while runner.pass_until(until, &mut |it| needed_joiner(it, cluster).is_some() || agrees(it))? {

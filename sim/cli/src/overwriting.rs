@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use clap::ArgMatches;
 use detsim_campaign::paths::{is_same, shown};
@@ -76,10 +76,10 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     if let Some((_, inner)) = matches.subcommand() {
         return prepare(context, inner);
     }
-    let file_of = |id| matches.try_get_one::<PathBuf>(id).ok().flatten();
+    let file_of = |id| Some(destination(matches.try_get_one::<PathBuf>(id).ok()??));
     for Output { id, option, kind, is_own } in OUTPUTS {
         // A terminal or a pipe has nothing to lose.
-        let Some(file) = file_of(id).filter(|file| file.is_file() || !file.exists()) else {
+        let Some(file) = &file_of(id).filter(|file| file.is_file() || !file.exists()) else {
             continue;
         };
         let others = Vec::from_iter(other_arguments(context, matches, id));
@@ -107,6 +107,18 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
         let _ = fs::remove_file(old);
     }
     Ok(())
+}
+
+/// The file that a path names once its missing directories are created: `new/../a` is `a`.
+fn destination(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in path.components() {
+        let leaves_missing = part == Component::ParentDir && !resolved.exists();
+        if !(leaves_missing && resolved.pop()) {
+            resolved.push(part);
+        }
+    }
+    resolved
 }
 
 /// Whether this names a file that the shell has opened for the command.

@@ -52,6 +52,7 @@ fn an_output_overwrites_neither_an_input_nor_a_file_of_another_kind() {
         ("shrink small.scenario --out small.scenario", "small.scenario"),
         ("shrink kept --out scenarios/kept.scenario", "scenarios/kept.scenario"),
         ("shrink bad.scenario --out good.scenario", "good.scenario"),
+        ("run good.scenario --junit new/../good.scenario", "good.scenario"),
         ("bench --csv good.scenario", "good.scenario"),
         ("bench process --server etcd=x --csv good.scenario", "good.scenario"),
     ] {

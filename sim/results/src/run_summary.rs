@@ -179,7 +179,8 @@ impl RunSummary {
             None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
         let labels = run.labels.iter().filter(|it| Some(&it.finding) == run.primary());
-        explanation.extend(labels.map(|label| format!(" {label}")));
+        // Equal findings have a label each.
+        explanation.extend(BTreeSet::from_iter(labels.map(|label| format!(" {label}"))));
         let goals = run.history.app_goals().into_iter();
         let servers = real_servers(run);
         RunSummary {

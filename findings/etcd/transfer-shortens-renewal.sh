@@ -54,7 +54,8 @@ func main() {
 		promised := must(etcd.KeepAliveOnce(ctx, lease)).TTL
 		time.Sleep(7 * time.Second)
 		left := must(etcd.Get(ctx, "lock")).Count
-		fmt.Printf("during a transfer: %v, promised: %d s, keys after 7 s: %d\n", transfers, promised, left)
+		fmt.Printf("during a transfer: %v, promised: %d s, keys after 7 s: %d\n",
+			transfers, promised, left)
 	}
 }
 END

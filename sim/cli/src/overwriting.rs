@@ -109,7 +109,8 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     Ok(())
 }
 
-/// The file that a path names once its missing directories are created: `new/../a` is `a`.
+/// The file that a path will name once its missing directories are created. A path that enters
+/// such a directory and leaves it again with `..` can lead to an existing file.
 fn destination(path: &Path) -> PathBuf {
     let mut resolved = PathBuf::new();
     for part in path.components() {

@@ -49,7 +49,16 @@ fn is_hashed_twice(history: &History, operation: &Operation) -> bool {
 }
 
 /// Why the judge misses a lie, by the first of these texts that its description contains.
-const SURVIVALS: [(&str, &str); 13] = [
+const SURVIVALS: [(&str, &str); 19] = [
+    (", now undecided", "the search for an order gave up, so the run neither fails nor passes"),
+    ("AuthStatus .revision zeroed without a Raft log", "only the log shows the auth revision"),
+    ("AuthStatus .revision far higher without a Raft log", "only the log shows the auth revision"),
+    (
+        "lease not found for Concurrency without a Raft log",
+        "only the log shows which writes the lock and election services make",
+    ),
+    ("Status .leader zeroed", "a real follower may forget its leader while it has an excuse"),
+    ("WatchCanceled .canceled flipped", "a client's cancellation need not be confirmed"),
     ("connection lost", "the process had answered no client yet"),
     ("member not found for MemberAdd", "the new member's ID may have been that of a removed one"),
     (".keys without", "the leader is not known to have applied the put"),

@@ -74,12 +74,16 @@ impl Score {
             Call::Concurrency(call) => variant(call),
             call => variant(call),
         });
-        let is_caught = judge(registry, falsified).verdict > Verdict::Undecided;
+        let verdict = judge(registry, falsified).verdict;
+        let is_caught = verdict > Verdict::Undecided;
         let (caught, all) = self.kinds.entry(lie.kind.clone()).or_default();
         *caught += usize::from(is_caught);
         *all += 1;
         if !is_caught {
-            self.survivors.push(format!("{} {}: op {} of {place}", lie.kind, lie.what, lie.op.0));
+            let Lie { kind, what, op, .. } = lie;
+            let log = if run.internals.committed.is_empty() { " without a Raft log" } else { "" };
+            let end = if verdict == Verdict::Undecided { ", now undecided" } else { "" };
+            self.survivors.push(format!("{kind} {what}{log}: op {} of {place}{end}", op.0));
         }
     }
 

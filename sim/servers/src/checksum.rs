@@ -6,8 +6,8 @@ use aws_lc_rs::digest::{Context, SHA256};
 
 /// The SHA-256 of everything that `reader` yields, as 64 hexadecimal digits.
 ///
-/// Every command that runs a server hashes its binary. AWS-LC does that twice as fast as the crate
-/// `sha2` on processors without SHA instructions.
+/// Every command that runs a server hashes its binary. Unlike the crate `sha2`, AWS-LC has vector
+/// code for processors without SHA instructions.
 ///
 /// # Errors
 ///

@@ -11,12 +11,13 @@ use detsim_record::{
 };
 
 use super::Raft;
-use crate::check::white_box::membership::{Log, logs};
+use crate::check::white_box::membership::logs;
 
 /// The voters of one cluster, and what their WALs have held.
 struct Cluster<'a> {
     log: &'a [Committed],
-    members: &'a Log,
+    /// The index of each entry that changes the voters, and the voters after it.
+    voters: Vec<(u64, Vec<u64>)>,
     syncs: Vec<&'a WalSync>,
     /// Each member ID with each host on which it has run.
     hosts: BTreeSet<(u64, MemberIndex)>,
@@ -28,20 +29,19 @@ impl Cluster<'_> {
     /// change before that entry, or those before that change. A quorum of still older voters need
     /// not overlap with the present one (Ongaro's dissertation, section 4.1).
     fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
-        let shortfall = |voters: Vec<u64>| {
+        let shortfall = |(_, voters): &(u64, Vec<u64>)| {
             let count =
                 self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host)).count();
             // A lone voter sends no message, so only a crash can show what it has promised.
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
-        let voters_before = |index: u64| self.members.after(index - 1).members.voters();
-        let earlier = self.members.changes().take_while(|change| change.index < index);
-        let last = earlier.filter(|it| it.members.voters() != voters_before(it.index)).last()?;
-        let text = shortfall(last.members.voters())?;
+        let mut earlier = self.voters.iter().rev().skip_while(|(changed, _)| *changed >= index);
+        let last = earlier.next()?;
+        let text = shortfall(last)?;
         // The founders have applied the changes of term 1 before any election.
-        if self.log[last.index as usize - 1].term > 1 {
-            shortfall(voters_before(last.index))?;
+        if self.log[last.0 as usize - 1].term > 1 {
+            shortfall(earlier.next()?)?;
         }
         Some(text)
     }
@@ -57,7 +57,11 @@ impl Raft<'_> {
             let Some(members) = logs.get(&id).filter(|_| !syncs.is_empty()) else { continue };
             let states = internals.raft.iter().filter(|state| state.cluster == id);
             let hosts = states.clone().map(|state| (state.identity, state.member)).collect();
-            let cluster = Cluster { log, members, syncs, hosts };
+            let mut voters = Vec::from_iter(
+                members.changes().map(|state| (state.index, state.members.voters())),
+            );
+            voters.dedup_by(|next, last| next.1 == last.1);
+            let cluster = Cluster { log, voters, syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
                 self.votes_synced(&cluster, leader);
             }

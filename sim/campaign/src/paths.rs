@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Component, Path, PathBuf, absolute};
 
 /// A path for display, relative to the current directory if it is below it.
 pub fn shown(path: &Path) -> String {
@@ -13,11 +13,26 @@ pub fn shown(path: &Path) -> String {
 /// A scenario's name, however its file's path was typed.
 pub fn tidy_path(name: &str) -> String {
     let parts = Path::new(name).components();
-    shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
+    shown(&parts.filter(|it| *it != Component::CurDir).collect::<PathBuf>())
+}
+
+/// The file that a path will name once its missing directories are created. A path that enters
+/// such a directory and leaves it again with `..` can lead to an existing file.
+pub fn destination(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in path.components() {
+        let leaves_missing = part == Component::ParentDir && !resolved.exists();
+        if !(leaves_missing && resolved.pop()) {
+            resolved.push(part);
+        }
+    }
+    resolved
 }
 
 /// Whether two paths name one file or directory, or would if it existed.
 pub fn is_same(one: &Path, other: &Path) -> bool {
+    let one = destination(one);
+    let other = destination(other);
     match (one.metadata(), other.metadata()) {
         (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
         _ => absolute(one).ok() == absolute(other).ok(),

@@ -6,10 +6,10 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use detsim_campaign::paths::{is_same, shown};
+use detsim_campaign::paths::{destination, is_same, shown};
 use detsim_campaign::{Context, Usage};
 
 /// An option that names an output file.
@@ -107,19 +107,6 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
         let _ = fs::remove_file(old);
     }
     Ok(())
-}
-
-/// The file that a path will name once its missing directories are created. A path that enters
-/// such a directory and leaves it again with `..` can lead to an existing file.
-fn destination(path: &Path) -> PathBuf {
-    let mut resolved = PathBuf::new();
-    for part in path.components() {
-        let leaves_missing = part == Component::ParentDir && !resolved.exists();
-        if !(leaves_missing && resolved.pop()) {
-            resolved.push(part);
-        }
-    }
-    resolved
 }
 
 /// Whether this names a file that the shell has opened for the command.

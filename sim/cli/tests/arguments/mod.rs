@@ -60,6 +60,8 @@ fn an_output_overwrites_neither_an_input_nor_a_file_of_another_kind() {
         workdir.check(line, 2, &["will not overwrite"]);
         assert_eq!(fs::read(workdir.0.join(file)).unwrap(), before, "{line}");
     }
+    let line = "replay good.scenario --seed 1 --trace one/../both --junit other/../both";
+    workdir.check(line, 2, &["will not overwrite"]);
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
 fn a_seed_draws_the_same_scenario_without_the_servers_tools() {
     let (workdir, world) = failed_in_the_sandbox("without-tools");
     let etcd = world.split_once("etcd=").unwrap().1;
-    let show = "$DETSIM sweep --dry-run --seed 29 --world sandbox --server etcd=./etcd";
+    let show = "$DETSIM sweep --dry-run --seed 4 --world sandbox --server etcd=./etcd";
     let without = shell(&workdir, &format!("cp {etcd} etcd; {show}"));
     assert!(without.contains("\nrestore "), "choose a seed that restores a backup");
     assert_eq!(without, shell(&workdir, &format!("touch etcdutl; {show}")));

@@ -251,6 +251,8 @@ impl Swarm {
         let (mut workloads, nemeses) = self.company(streams, &given, &stage);
         let phases = if given.has_fault_phase() { phases } else { 0 };
         flags.extend(self.verification(&flags, &nemeses, &given, streams));
+        // With its default, Go collects etcd's small heap so often that a seed costs 5 % more.
+        flags.extend(self.has_sandboxed_etcd().then(|| Flag::new("GOGC", "400")));
         let build = self.build(streams, &given);
         let has_bytes = self.has_bytes(streams, &build, &given);
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };

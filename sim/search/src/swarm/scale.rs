@@ -112,8 +112,9 @@ pub static SHORT: Scale = Scale {
     sizes: &[(6, 3), (1, 5)],
     other_sizes: &[(2, 1), (1, 2), (2, 4)],
     workloads: &[(2, 1), (1, 2)],
-    heartbeats_ms: &[50],
-    elections: &[5, 6, 10],
+    // With a heartbeat every 50 ms, a quarter of the CPU time goes into heartbeats.
+    heartbeats_ms: &[60, 80],
+    elections: &[5, 5, 6],
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],

@@ -36,14 +36,13 @@ impl Cluster<'_> {
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
-        let mut earlier = self.voters.iter().rev().skip_while(|(changed, _)| *changed >= index);
+        let mut earlier = self.voters.iter().rev().filter(|it| it.0 < index);
         let last = earlier.next()?;
-        let text = shortfall(last)?;
         // The founders have applied the changes of term 1 before any election.
         if self.log[last.0 as usize - 1].term > 1 {
             shortfall(earlier.next()?)?;
         }
-        Some(text)
+        shortfall(last)
     }
 }
 
@@ -57,9 +56,8 @@ impl Raft<'_> {
             let Some(members) = logs.get(&id).filter(|_| !syncs.is_empty()) else { continue };
             let states = internals.raft.iter().filter(|state| state.cluster == id);
             let hosts = states.clone().map(|state| (state.identity, state.member)).collect();
-            let mut voters = Vec::from_iter(
-                members.changes().map(|state| (state.index, state.members.voters())),
-            );
+            let mut voters =
+                Vec::from_iter(members.changes().map(|it| (it.index, it.members.voters())));
             voters.dedup_by(|next, last| next.1 == last.1);
             let cluster = Cluster { log, voters, syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {

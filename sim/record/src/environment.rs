@@ -63,9 +63,11 @@ impl Environment {
                 || known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256),
             )
         };
+        // A scenario that names only a minor version means any of its patches.
+        let is_other = |_: &String| !self.releases().starts_with(&format!("{}.", then.releases()));
         let switch = |is_on| if is_on { "on" } else { "off" };
         change("the world", &then.world, &self.world)
-            .or_else(|| change("the server", &then.releases(), &self.releases()))
+            .or_else(|| change("the server", &then.releases(), &self.releases()).filter(is_other))
             .or_else(|| then.servers.iter().zip(&self.servers).find_map(binary))
             .or_else(|| known("the set of CPU features", &then.cpu, &self.cpu))
             .or_else(|| change("TLS", switch(then.has_tls), switch(self.has_tls)))
@@ -105,6 +107,7 @@ mod tests {
         let then = sandbox("3.5.0", Some("aa"), "fixed-1");
         let change = |now: Environment| now.change_since(&then).unwrap_or_default();
         assert_eq!(change(sandbox("3.5.0", None, "fixed-1")), "");
+        assert_eq!(then.change_since(&sandbox("3.5", None, "fixed-1")), None);
         assert_eq!(
             change(sandbox("3.5.5", Some("bb"), "fixed-1")),
             "the server was etcd 3.5.0, and is etcd 3.5.5"

@@ -162,7 +162,11 @@ fn someone_for(
         (None, Request::MoveLeader { .. }) => runner.control().leader(),
         (None, _) => Some(runner.control().any_ready(None)),
     };
-    let can = |member: &MemberIndex| runner.cluster.is_awake(*member);
+    // A request that is meant for a paused member waits in its socket until it resumes.
+    let is_meant = matches!(operation.via, Some(Target::Name(_)));
+    let can = |member: &MemberIndex| {
+        runner.cluster[*member].is_up() && (is_meant || !runner.cluster.is_paused(*member))
+    };
     Ok(via.filter(can))
 }
 

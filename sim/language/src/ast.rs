@@ -521,8 +521,32 @@ pub struct Operation {
     pub via: Option<Target>,
     /// How long the client waits.
     pub timeout: Option<Duration>,
+    /// The name by which later requests refer to the revision in its response.
+    pub name: Option<String>,
     /// The expected response; `ok` if empty.
     pub expect: Vec<Answer>,
+}
+
+impl Operation {
+    /// A request without settings, which must succeed.
+    pub fn new(request: Request) -> Operation {
+        Operation { request, via: None, timeout: None, name: None, expect: Vec::new() }
+    }
+}
+
+/// The revision that a request asks for: `7`, `first` or `first+2`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Revision {
+    /// The name of an earlier request. `None` stands for revision 0.
+    pub after: Option<String>,
+    /// What is added to the revision in the response to that request.
+    pub offset: i64,
+}
+
+impl From<i64> for Revision {
+    fn from(offset: i64) -> Revision {
+        Revision { after: None, offset }
+    }
 }
 
 /// The keys of a request.
@@ -552,7 +576,9 @@ pub enum Request {
     Get {
         key: String,
         extent: Extent,
-        /// Other range options: revision, order and filters.
+        /// 0 is the newest.
+        revision: Revision,
+        /// Other range options: order and filters.
         how: Settings,
     },
     /// A watch that is open for a while.
@@ -560,7 +586,7 @@ pub enum Request {
         key: String,
         extent: Extent,
         /// The start revision; by default, the watch starts now.
-        revision: Option<i64>,
+        revision: Option<Revision>,
         prev_kv: bool,
         /// The client requests progress whenever the watch has been silent for this long.
         progress: Option<Duration>,
@@ -589,7 +615,7 @@ pub enum Request {
     },
     /// At the newest known revision when none is given.
     Compact {
-        revision: Option<i64>,
+        revision: Option<Revision>,
         physical: bool,
     },
     LeaseGrant {
@@ -635,7 +661,7 @@ pub enum Request {
         path: String,
     },
     Hash {
-        revision: i64,
+        revision: Revision,
     },
     /// `hash database`.
     HashDatabase,

@@ -149,7 +149,7 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
         "compact" => {
             vec![Request::Compact { revision: None, physical: stream.chance_per_10k(5_000) }]
         }
-        "hash" => vec![Request::Hash { revision: stream.below(2) as i64 }],
+        "hash" => vec![Request::Hash { revision: (stream.below(2) as i64).into() }],
         "defragment" => vec![Request::Defragment],
         "save" => vec![Request::Save { backup: "periodic".to_owned() }],
         "alarm-list" => vec![Request::AlarmList],
@@ -188,7 +188,7 @@ fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<Membe
 
 /// A request to this member, if one is named.
 pub fn sent_to(via: Option<Target>, request: Request) -> Action {
-    Action::Ask(Box::new(Operation { request, via, timeout: None, expect: Vec::new() }))
+    Action::Ask(Box::new(Operation { via, ..Operation::new(request) }))
 }
 
 /// A request to any member that can serve it.

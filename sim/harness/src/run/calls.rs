@@ -2,7 +2,7 @@
 //! latest revision.
 
 use detsim_language::ast;
-use detsim_language::ast::{Extent, Request, Target, WatchEnd};
+use detsim_language::ast::{Extent, Request, Revision, Target, WatchEnd};
 use detsim_language::value::{Settings, meant};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
@@ -55,7 +55,7 @@ pub fn call_with_lookup(
 ) -> Result<Call, Stop> {
     Ok(match request {
         Request::Compact { revision, physical } => {
-            let revision = revision.unwrap_or(known.revision);
+            let revision = revision.as_ref().map_or(known.revision, |it| number_of(runner, it));
             Call::Compact { revision, physical: *physical }
         }
         Request::MemberAdd { member, learner, urls } => {
@@ -100,15 +100,26 @@ pub fn call_with_lookup(
             Call::Watch(Watch {
                 key: Blob::text(key),
                 range_end: range_end(key, extent),
-                start_revision: revision.unwrap_or(0),
+                start_revision: revision.as_ref().map_or(0, |it| number_of(runner, it)),
                 prev_kv: *prev_kv,
                 request_progress_ms: progress.map_or(0, |it| it.as_millis() as u64),
                 stream: stream.as_ref().map_or(0, |name| runner.watches.stream(name)),
                 ..Watch::default()
             })
         }
-        other => plain_call(other),
+        other => plain_call(runner, other),
     })
+}
+
+/// The number of a revision. If the request that it names has no response, the newest revision of
+/// any response takes its place.
+fn number_of(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
+    let Some(name) = after else { return *offset };
+    let operations = &runner.history.operations;
+    let named = runner.named.get(name).and_then(|op| operations[op.0 as usize].reply());
+    let replies = operations.iter().filter_map(|operation| operation.reply());
+    let reply = named.or_else(|| replies.max_by_key(|reply| reply.header.revision));
+    reply.map_or(1, |reply| reply.header.revision).saturating_add(*offset)
 }
 
 /// The create revision of the key with which a contender last won its election.
@@ -150,10 +161,11 @@ fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result
 }
 
 /// The call of a request that needs no lookup.
-fn plain_call(request: &Request) -> Call {
+fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
+    let branch = |all: &[Request]| all.iter().map(|it| key_operation(runner, it)).collect();
     match request {
         Request::Put { .. } | Request::Get { .. } | Request::Delete { .. } => {
-            match key_operation(request) {
+            match key_operation(runner, request) {
                 TxnOp::Range(range) => Call::Range(range),
                 TxnOp::Put(put) => Call::Put(put),
                 TxnOp::DeleteRange(delete) => Call::DeleteRange(delete),
@@ -162,8 +174,8 @@ fn plain_call(request: &Request) -> Call {
         }
         Request::Txn { compare, success, failure } => Call::Txn(Box::new(Txn {
             compare: compare.iter().map(comparison).collect(),
-            success: success.iter().map(key_operation).collect(),
-            failure: failure.iter().map(key_operation).collect(),
+            success: branch(success),
+            failure: branch(failure),
         })),
         Request::LeaseGrant { id, ttl_s } => Call::LeaseGrant { id: *id, ttl_s: *ttl_s },
         Request::LeaseRevoke { id } => Call::LeaseRevoke { id: *id },
@@ -172,7 +184,7 @@ fn plain_call(request: &Request) -> Call {
         Request::LeaseList => Call::LeaseLeases,
         Request::MemberList { serializable } => Call::MemberList { linearizable: !serializable },
         Request::HashDatabase => Call::Hash,
-        Request::Hash { revision } => Call::HashKv { revision: *revision },
+        Request::Hash { revision } => Call::HashKv { revision: number_of(runner, revision) },
         Request::Status => Call::Status,
         Request::Http { path } => Call::Http { path: path.clone() },
         // Disarming all alarms starts by listing them.
@@ -190,7 +202,7 @@ fn plain_call(request: &Request) -> Call {
     }
 }
 
-fn key_operation(request: &Request) -> TxnOp {
+fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
     match request {
         Request::Put { key, value, size, lease, prev_kv } => TxnOp::Put(Put {
             key: Blob::text(key),
@@ -199,12 +211,13 @@ fn key_operation(request: &Request) -> TxnOp {
             prev_kv: *prev_kv,
             ..Put::default()
         }),
-        Request::Get { key, extent, how } => TxnOp::Range(Range {
+        Request::Get { key, extent, revision, how } => TxnOp::Range(Range {
             key: Blob::text(key),
             range_end: range_end(key, extent),
+            revision: number_of(runner, revision),
             ..range(how)
         }),
-        Request::Txn { .. } => match plain_call(request) {
+        Request::Txn { .. } => match plain_call(runner, request) {
             Call::Txn(txn) => TxnOp::Txn(*txn),
             _ => unreachable!("a transaction is called as one"),
         },
@@ -228,7 +241,6 @@ fn range(how: &Settings) -> Range {
     };
     Range {
         limit: number("limit"),
-        revision: number("rev"),
         sort_order,
         sort_target: by.and_then(|word| meant(&ast::SORTS, word)).unwrap_or_default(),
         serializable: how.has("serializable"),

@@ -65,6 +65,7 @@ fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
         traffic.invoke_detached(via, call, timeout, &mut context)
     };
     runner.keep_response(op, detail(&requested.operation));
+    runner.named.extend(requested.operation.name.clone().zip(Some(op)));
     runner.requested.insert(op, requested);
 }
 

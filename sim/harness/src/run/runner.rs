@@ -76,6 +76,8 @@ pub struct Runner<'w> {
     /// The requests of `at` lines and nemeses that are in flight.
     pub requested: BTreeMap<OpId, PendingRequest>,
     pub watches: Watches,
+    /// The requests that `as=` has named.
+    pub named: BTreeMap<String, OpId>,
     /// `None` without `option audit`.
     pub audits: Option<Audits>,
     /// The host on which an offline tool runs, and the tool's result.
@@ -130,6 +132,7 @@ impl<'w> Runner<'w> {
             supervisors: Supervisors::default(),
             requested: BTreeMap::new(),
             watches: Watches::default(),
+            named: BTreeMap::new(),
             audits: options.audits().then(Audits::default),
             tool: None,
             history,

@@ -1,7 +1,7 @@
 //! The syntax of names and targets: how a script declares a name, and how it selects members.
 
 use super::actions::DISK_FAULT;
-use crate::ast::Target;
+use crate::ast::{Revision, Target};
 use crate::syntax::*;
 use crate::value::{meant, word_for, words};
 
@@ -53,6 +53,22 @@ pub const NEW_WATCH: Custom<String> = name(|parser| {
     parser.watches.extend((!parser.watches.contains(&name)).then(|| name.clone()));
     Ok(name)
 });
+/// The name that `as=` gives to the revision in a response. A script may give it again.
+pub const NEW_REVISION: Custom<String> = name(|parser| {
+    let is_name = |word: &String| {
+        word.starts_with(|first: char| first.is_ascii_alphabetic())
+            && word.chars().all(|letter| letter.is_ascii_alphanumeric())
+            && word != "physical"
+    };
+    let what = "a name for the revision has letters and digits, as in `as=write1`";
+    Check(plain::<String>("a name for the revision"), is_name, what).parse(parser)
+});
+/// A number, or a name that `as=` has given, with an optional offset.
+pub const REVISION: Custom<Revision> = custom(revision, |revision| match revision {
+    Revision { after: None, offset } => format!(" {offset}"),
+    Revision { after: Some(name), offset: 0 } => format!(" {name}"),
+    Revision { after: Some(name), offset } => format!(" {name}{offset:+}"),
+});
 pub const NEW_MEMBER: Custom<String> = name(|it| declare(it, |it| &mut it.members));
 pub const NEW_APP: Custom<String> = name(|it| declare(it, |it| &mut it.apps));
 /// The name that `let` binds. A script may bind the same name again.
@@ -65,6 +81,21 @@ pub const BINDING: Custom<String> =
 /// A word that is printed as it was read.
 pub const fn name(parse: Parse<String>) -> Custom<String> {
     custom(parse, |name| format!(" {name}"))
+}
+
+fn revision(parser: &mut Parser) -> Parsed<Revision> {
+    let word = parser.peek_word().unwrap_or_default();
+    let (name, offset) = word.split_at(word.find(['+', '-']).unwrap_or(word.len()));
+    let offset = if offset.is_empty() { Ok(0) } else { offset.parse() };
+    let after = parser.revisions.iter().find(|known| *known == name).cloned();
+    if after.is_some()
+        && let Ok(offset) = offset
+    {
+        parser.advance();
+        return Ok(Revision { after, offset });
+    }
+    let what = "a revision (a number, or a name that `as=` gave to an earlier request)";
+    plain::<i64>(what).parse(parser).map(Revision::from)
 }
 
 fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target> {

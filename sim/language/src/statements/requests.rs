@@ -1,4 +1,5 @@
-//! The statements that send one client request. Each also takes `via=`, `timeout=` and `; expect`.
+//! The statements that send one client request. Each also takes `via=`, `timeout=`, `as=` and
+//! `; expect`.
 
 use std::time::Duration;
 
@@ -6,8 +7,10 @@ use detsim_record::ConcurrencyCall::{Campaign, Leader, Lock, Observe, Proclaim, 
 use detsim_record::{AuthCall, Blob, Contender, DowngradeAction, Right};
 
 use super::answers::{ANSWERS, TTL, WHOSE};
-use super::names::{MEMBER, NEW_SNAPSHOT, NEW_WATCH, ONE, TARGET, WATCH, check_variables};
-use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, SORTS, Target, WatchEnd};
+use super::names::{
+    MEMBER, NEW_REVISION, NEW_SNAPSHOT, NEW_WATCH, ONE, REVISION, TARGET, WATCH, check_variables,
+};
+use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, Revision, SORTS, Target, WatchEnd};
 use crate::capability::Capability::{Backups, Http, RangeStream};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
@@ -17,12 +20,15 @@ syntax! {
     pub const REQUEST: Request;
 
     "put k v" or "write" "set": "writes a key"
+    "put k v as=first": "names the revision in the response, for later requests"
     Request::Put { key, value, size, lease, prev_kv } = ["put" {key: KEY} {value: VALUE}
         {size: Or(Set("size", SIZE), 0)} {lease: LEASE} {prev_kv: Switch("prev-kv")}];
 
     "get k" or "read": "reads a key"
     "get a to=z; expect count=2" or "range": "reads a range of keys, and checks the response"
-    Request::Get { key, extent, how } = ["get" {key: KEY} {extent: EXTENT}
+    "get k rev=first": "reads a key at the revision that the request with `as=first` returned"
+    Request::Get { key, extent, revision, how } = ["get" {key: KEY} {extent: EXTENT}
+        {revision: Or(REV, NEWEST)}
         {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` takes only one field")}],
         needs how.has("streamed").then_some(RangeStream);
 
@@ -51,7 +57,7 @@ syntax! {
 
     "compact 7": "discards the history before revision 7"
     Request::Compact { revision, physical } =
-        ["compact" {revision: Opt(plain::<i64>("a revision"))} {physical: Switch("physical")}];
+        ["compact" {revision: Opt(REVISION)} {physical: Switch("physical")}];
 
     "lease-grant 7 ttl=10s" or "lease": "grants a lease with the id 7"
     Request::LeaseGrant { id, ttl_s } = ["lease-grant" {id: ID} {ttl_s: TTL}];
@@ -120,7 +126,7 @@ syntax! {
     Request::Http { path } = ["http" {path: PATH}], needs [Http];
 
     "hash rev=3": "reads the hash of a member's keys up to a revision"
-    Request::Hash { revision } = ["hash" {revision: Or(REV, 0)}];
+    Request::Hash { revision } = ["hash" {revision: Or(REV, NEWEST)}];
 
     "hash database": "reads the hash of a member's whole database"
     Request::HashDatabase = ["hash" "database"];
@@ -199,7 +205,8 @@ const USER: Word<String> = free("a user");
 const ROLE: Word<String> = free("a role");
 const NAME: Word<Blob> = blob("the name of a lock or an election");
 const ID: Word<i64> = plain("a lease's id");
-const REV: Set<Word<i64>> = Set("rev", INTEGER);
+const REV: Set<Custom<Revision>> = Set("rev", REVISION);
+const NEWEST: Revision = Revision { after: None, offset: 0 };
 const LEASE: Or<Set<Word<i64>>> = Or(Set("lease", INTEGER), 0);
 const HOLDER: Check<Or<Set<Word<i64>>>> =
     Check(LEASE, |id| *id != 0, "this request needs a lease: add `lease=7`, after `lease-grant 7`");
@@ -249,11 +256,13 @@ pub const OPERATION: Custom<Operation> = Custom {
     parse: operation,
     print: |operation| {
         let settings = Opt(VIA).print(&operation.via) + &Opt(TIMEOUT).print(&operation.timeout);
-        REQUEST.print(&operation.request) + &settings + &ANSWERS.print(&operation.expect)
+        let name = Opt(NAMED).print(&operation.name);
+        REQUEST.print(&operation.request) + &settings + &name + &ANSWERS.print(&operation.expect)
     },
     words: ANSWERS.words,
 };
 const VIA: Set<Custom<Target>> = Set("via", ONE);
+const NAMED: Set<Custom<String>> = Set("as", NEW_REVISION);
 const TIMEOUT: Set<Word<Duration>> = Set("timeout", DURATION);
 
 /// An operation that `at` schedules.
@@ -270,8 +279,12 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     }
     let via = anywhere(parser, &VIA)?;
     let timeout = anywhere(parser, &TIMEOUT)?;
+    // The name of a watch stands for the watch.
+    let is_watch = parser.peek_word().is_some_and(|keyword| keyword.starts_with("watch"));
+    let name = if is_watch { None } else { anywhere(parser, &NAMED)? };
     let column = parser.column();
     let request = REQUEST.parse(parser)?;
+    parser.revisions.extend(name.clone());
     let is_open = matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
     if is_open && (via.is_some() || timeout.is_some()) {
         return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
@@ -282,7 +295,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
         return invalid(column, "`watch-cancel` awaits no answer: put `watch-events` above it");
     }
-    Ok(Operation { request, via, timeout, expect })
+    Ok(Operation { request, via, timeout, name, expect })
 }
 
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.
@@ -337,7 +350,6 @@ const HOW: Custom<Settings> = Custom {
 };
 const RANGE: &[Parameter] = &[
     parameter("serializable", ValueType::Switch, "reads the member's own state, without a quorum"),
-    parameter("rev", ValueType::Integer, "the revision to read at"),
     parameter("limit", ValueType::Integer, "the most keys to return"),
     parameter("count-only", ValueType::Switch, "returns only the number of keys"),
     parameter("keys-only", ValueType::Switch, "returns no values"),

@@ -42,6 +42,8 @@ pub(crate) struct Parser {
     pub authorities: Vec<String>,
     /// Names of watches that stay open.
     pub watches: Vec<String>,
+    /// Names that `as=` has given to revisions.
+    pub revisions: Vec<String>,
     pub has_cluster: bool,
 }
 
@@ -58,6 +60,7 @@ impl Parser {
             authorities: Vec::new(),
             backups: Vec::new(),
             watches: Vec::new(),
+            revisions: Vec::new(),
             has_cluster: false,
         }
     }

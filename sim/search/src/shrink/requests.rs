@@ -26,6 +26,7 @@ pub fn statements(record: &RunRecord, began: Time, lasts: Duration) -> Vec<State
             request: request(&operation.call)?,
             via: Some(Target::Name(via.clone())),
             timeout: None,
+            name: None,
             expect: Vec::new(),
         };
         let at = Duration::from_nanos(operation.invoked.0 - began.0);
@@ -45,7 +46,7 @@ fn request(call: &Call) -> Option<Request> {
             Request::Txn { compare, success: branch(&txn.success)?, failure: branch(&txn.failure)? }
         }
         Call::Compact { revision, physical } => {
-            Request::Compact { revision: Some(*revision), physical: *physical }
+            Request::Compact { revision: Some((*revision).into()), physical: *physical }
         }
         Call::LeaseGrant { id, ttl_s } if *id != 0 => {
             Request::LeaseGrant { id: *id, ttl_s: *ttl_s }
@@ -73,7 +74,6 @@ fn get(range: &Range) -> Option<Request> {
     let mut how = Vec::new();
     let numbers = [
         ("limit", range.limit),
-        ("rev", range.revision),
         ("min-mod", range.min_mod_revision),
         ("max-mod", range.max_mod_revision),
         ("min-create", range.min_create_revision),
@@ -98,7 +98,7 @@ fn get(range: &Range) -> Option<Request> {
     let on = switches.into_iter().filter(|(_, is_on)| *is_on);
     how.extend(on.map(|(name, _)| (name.to_owned(), Value::Switch)));
     let (key, extent) = keys(&range.key, &range.range_end)?;
-    Some(Request::Get { key, extent, how: Settings(how) })
+    Some(Request::Get { key, extent, revision: range.revision.into(), how: Settings(how) })
 }
 
 fn put(put: &Put) -> Option<Request> {

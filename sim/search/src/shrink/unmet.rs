@@ -106,7 +106,7 @@ fn is_trouble(answer: &Answer) -> bool {
 fn sees(operation: &Operation, write: &Statement) -> bool {
     let (key, extent) = match &operation.request {
         _ if operation.expect.iter().any(|it| matches!(it, Answer::Revision(_))) => return true,
-        Request::Get { how, .. } if how.has("rev") => return true,
+        Request::Get { revision, .. } if *revision != 0.into() => return true,
         Request::Get { .. } | Request::Put { .. } | Request::Delete { .. }
             if operation.expect.iter().all(|it| *it == Answer::Ok) =>
         {

@@ -250,8 +250,7 @@ impl Swarm {
         let key = ANCHOR.to_owned();
         let value = "stays".to_owned();
         let request = Request::Put { key, value, size: 0, lease: 0, prev_kv: false };
-        let put = Operation { request, via: None, timeout: None, expect: Vec::new() };
-        (is_avoided && compares).then_some(Statement::Operation(put))
+        (is_avoided && compares).then_some(Statement::Operation(Operation::new(request)))
     }
 
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {

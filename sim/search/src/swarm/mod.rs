@@ -575,8 +575,12 @@ fn read_all() -> [Statement; 2] {
     [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {
         let key = "\0".to_owned();
         let extent = Extent::To("\0".to_owned());
-        let request = Request::Get { key, extent, how: Settings(how) };
-        Statement::Operation(Operation { request, via, timeout: None, expect: vec![Answer::Any] })
+        let request = Request::Get { key, extent, revision: 0.into(), how: Settings(how) };
+        Statement::Operation(Operation {
+            via,
+            expect: vec![Answer::Any],
+            ..Operation::new(request)
+        })
     })
 }
 

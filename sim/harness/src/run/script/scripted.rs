@@ -62,6 +62,7 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         Request::AlarmDisarm(None) => disarm(runner, via, ended, timeout)?,
         _ => ended,
     };
+    runner.named.extend(operation.name.clone().zip(ended.op));
     runner.cluster.note_configuration(via, &concrete.request, &ended.outcome);
     check(runner, via, &concrete, &ended)?;
     Ok(concrete)

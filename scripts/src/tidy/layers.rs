@@ -121,7 +121,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/cli/src/",
         &["console", "output", "args", "help", "hosted", "overwriting", "renamed", "commands"],
     ),
-    ("sim/search/src/", &["swarm", "shrink", "certainty"]),
+    ("sim/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
     ("sim/detsim/src/", &["situations", "run", "invariance"]),
     (
         "sim/worlds/sandbox/src/",

@@ -47,6 +47,6 @@ pub use detsim_loop::allocator;
 pub use detsim_loop::{self as loop_world, bench, loop_world};
 pub use detsim_measure as measure;
 pub use detsim_record as record;
-pub use detsim_search::{certainty, shrink, swarm};
+pub use detsim_search::{certainty, shrink, swarm, timeline};
 pub use detsim_spec::{self as spec, model};
 pub use detsim_world as world;

@@ -7,3 +7,4 @@
 pub mod certainty;
 pub mod shrink;
 pub mod swarm;
+pub mod timeline;

@@ -142,8 +142,10 @@ fn execute(
     let steps = script.steps();
     for (executed, step) in steps.iter().enumerate() {
         let next = steps.get(executed + 1).map(|next| next.statement);
+        let began = runner.world.now();
         runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         let Err(stop) = interpreter.execute(runner, step) else { continue };
+        runner.execution.statements.push(began);
         if let Stop::Failed = &stop
             && let Statement::Expect(_) | Statement::Operation(_) = step.statement
             && let Some(deviation) = runner.execution.deviations.last()

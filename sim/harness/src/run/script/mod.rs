@@ -67,6 +67,7 @@ impl Interpreter {
     #[allow(clippy::too_many_lines, reason = "one arm for each kind of statement")]
     pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
         self.plan.reach(step);
+        let began = runner.world.now();
         let mut statement = step.statement.clone();
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
@@ -140,6 +141,7 @@ impl Interpreter {
             Statement::Copy { path, from, to } => copy(runner, path, from, to)?,
             Statement::Operation(operation) => *operation = perform_scripted(runner, operation)?,
         }
+        runner.execution.statements.push(began);
         self.plan.push(statement);
         Ok(())
     }

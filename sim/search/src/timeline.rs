@@ -1,0 +1,60 @@
+//! Puts the statements of a run's plan on the run's clock, so that they can be merged with the
+//! operations of its history.
+
+use detsim_language::ast::{Action, Statement};
+use detsim_language::{Vocabulary, parse};
+use detsim_record::{RunRecord, Time};
+
+/// One statement of a run.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The statement. That of an `at` line has no time of its own.
+    pub statement: Statement,
+    /// When it began; `Time::NEVER` if the run ended first.
+    pub at: Time,
+    /// When the script went on.
+    pub until: Time,
+    /// Whether it was an `at` line, for which the script does not wait.
+    pub is_scheduled: bool,
+}
+
+impl Step {
+    /// A step that takes no time.
+    pub fn scheduled(at: Time, statement: Statement) -> Step {
+        Step { statement, at, until: at, is_scheduled: true }
+    }
+}
+
+/// The steps of a run in their order, without `seed`, `run` and `wait`.
+pub fn steps(record: &RunRecord, vocabulary: Vocabulary) -> Vec<Step> {
+    let plan = parse("", &record.plan, vocabulary).unwrap_or_default();
+    let mut times = record.execution.statements.iter().copied().peekable();
+    let mut scheduled = Vec::new();
+    let mut steps = Vec::new();
+    for (_, statement) in plan.statements() {
+        let at = match statement {
+            Statement::Seed(_) | Statement::Nemesis(_) => continue,
+            Statement::At(after, action) => {
+                scheduled.push((*after, action));
+                continue;
+            }
+            Statement::Option(_) => Time::ZERO,
+            _ => times.next().unwrap_or(Time::NEVER),
+        };
+        match statement {
+            Statement::Wait(_) => {}
+            Statement::Run(_) => steps.extend(scheduled.drain(..).map(|(after, action)| {
+                let statement = match action {
+                    Action::Ask(operation) => Statement::Operation((**operation).clone()),
+                    fault => Statement::Do(fault.clone()),
+                };
+                Step::scheduled(at.after(after), statement)
+            })),
+            _ => {
+                let until = times.peek().copied().unwrap_or(record.history.ended);
+                steps.push(Step { statement: statement.clone(), at, until, is_scheduled: false });
+            }
+        }
+    }
+    steps
+}

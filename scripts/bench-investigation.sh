@@ -29,7 +29,7 @@ measure() {
     if [ "$job" = shrink ]; then
         "${detsim[@]}" shrink "${@:2}" --budget "$budget" --out "$work/small" >/dev/null || return
         echo -n "$(grep -cv '^#' "$work/small") lines"
-        ! grep -q '^#.* ran out of time' "$work/small" || echo ", ran out of time"
+        ! grep -q '^#.* is unfinished' "$work/small" || echo ", unfinished"
     else
         "${detsim[@]}" replay "${@:2}" --certainty="$budget" --out "$work/page.html" |
             tr -s ' \n' ' '

@@ -274,7 +274,12 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         }
         text.extend(evidence(first, folder).map(|line| format!("  {line}\n")));
         if let Some(small) = &first.small {
-            let _ = writeln!(text, "  needs {}: {folder}/{}", small.needs, small.scenario);
+            let file = format!("{folder}/{}", small.scenario);
+            let _ = writeln!(text, "  {} {}: {file}", small.verb(), small.needs);
+            if small.is_unfinished {
+                let command = detsim_results::command::line(["detsim", "shrink", &file]);
+                let _ = writeln!(text, "  shrinking is unfinished; to continue: {command}");
+            }
         }
         let _ = writeln!(text, "  {}", first.command);
     }

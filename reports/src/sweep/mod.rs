@@ -137,8 +137,12 @@ fn failure(group: &Group<'_>) -> Markup {
             @if !shortest.explanation.is_empty() { p.explanation { (shortest.headline()) } }
             @if let Some(small) = &shortest.small {
                 p.explanation {
-                    "needs " a href=(address(&small.page)) { (small.needs) } ": "
+                    (small.verb()) " " a href=(address(&small.page)) { (small.needs) } ": "
                     a href=(address(&small.scenario)) { "scenario" }
+                    @if small.is_unfinished {
+                        ". Shrinking is unfinished; to continue: "
+                        code { "detsim shrink " (small.scenario) }
+                    }
                 }
             }
             p.command { code { (shortest.command) } }

@@ -1,7 +1,7 @@
 //! Shrinks a failing run on all cores, and writes the result as a scenario.
 
 use std::collections::BTreeSet;
-use std::mem::{Discriminant, discriminant};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -9,20 +9,24 @@ use detsim::language::ast::Line;
 use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
-use detsim_record::{Call, Finding, RunRecord, Verdict};
+use detsim_record::{Finding, RunRecord, Severity, Verdict};
 use detsim_results::run_summary;
 
 use crate::job::{Job, run_within};
 use crate::library::Loaded;
 use crate::progress::Goal;
-use crate::workers::{Pool, Workers};
+use crate::workers::{Pool, Workers, lock};
 use crate::worlds::Choice;
 use crate::{Usage, header};
 
 /// An attempt is abandoned after this many times the CPU time of the original run, and this much.
 const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 
-/// Shrinks a failing run within a time budget. Its world must be deterministic.
+/// The comment in a scenario whose shrinking ran out of time.
+const UNFINISHED: &str = "Shrinking is unfinished, so the failure may not need all of that. To \
+                          continue, give this file to `detsim shrink`.";
+
+/// Shrinks a failing run within a budget of CPU time. Its world must be deterministic.
 ///
 /// # Errors
 ///
@@ -43,41 +47,31 @@ pub fn shrink_run(
         cause: Cause::of(&record, loaded.registry.vocabulary()),
         choice: &choice,
         cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_MAX.0 + COST_MAX.1,
-        pool: workers.begin(Goal::within(budget)),
+        left: budget,
+        pool: workers.begin(Goal::default()),
     };
-    // Prefer the plan, whose faults are explicit. If it does not reproduce the failure, fall back
-    // to the scenario.
+    // A plan has its faults written out, and repeats its run exactly.
     let plan = Loaded::read(&loaded.name, &record.plan, loaded.registry)?.script;
-    let attempt = Attempt { script: plan, seed: record.seed, operations_max: u64::MAX };
-    let (script, record) = match runs.first(std::slice::from_ref(&attempt)) {
-        Some((_, record)) => (attempt.script, record),
-        None => (loaded.script.clone(), record),
-    };
-    let mut shrunk = shrink::shrink(&script, loaded.registry.vocabulary(), record, &mut runs);
+    let mut shrunk = shrink::shrink(&plan, loaded.registry.vocabulary(), record, &mut runs);
     shrunk.script = choice.criteria.apply(&shrunk.script).into_owned();
     Ok(shrunk)
 }
 
 /// The shrunk scenario's text, with a header on its origin, finding and requirements.
 pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
-    let Shrunk { script, record, often, is_unfinished } = shrunk;
+    let Shrunk { script, record, ingredients, is_minimal, often, is_unfinished } = shrunk;
     let often = match often {
         Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
         None => String::new(),
     };
-    let needs = shrink::needs(record, loaded.registry.vocabulary());
     let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
-    let mut comments = vec![
-        format!("{}, from {}.", record.signature, loaded.name),
-        found,
-        format!("Needs {needs}.{often}"),
-    ];
+    let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
+    let verb = if *is_minimal { "Needs" } else { "Shrunk to" };
+    comments.push(format!("{verb} {ingredients}.{often}"));
+    comments.extend(is_unfinished.then(|| UNFINISHED.to_owned()));
     if record.verdict == Verdict::Unmet {
         comments
             .push("Shrinking kept all lines that the unmet expectation may depend on.".to_owned());
-    }
-    if *is_unfinished {
-        comments.push("Shrinking ran out of time: a smaller scenario may fail too.".to_owned());
     }
     let mut script = script.clone();
     let comments = comments
@@ -87,45 +81,60 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     header::of_run(&script.to_string(), record)
 }
 
-/// What identifies a failure: verdict, signature, and the kinds of requests in its evidence.
+/// What identifies a failure.
 struct Failure {
     verdict: Verdict,
+    /// The name of its primary finding, which may have a detail after the rule.
     signature: String,
-    calls: Vec<Discriminant<Call>>,
-    /// The signatures of all findings.
-    rules: BTreeSet<String>,
+    primary: Option<Finding>,
+    /// The rule of each finding, as `checker/rule`, and its severity.
+    rules: BTreeSet<(String, Severity)>,
+    /// The known defects that explain findings.
+    defects: BTreeSet<String>,
     /// Part of the run was undecided.
     is_undecided: bool,
 }
 
 impl Failure {
     fn of(record: &RunRecord) -> Failure {
-        let operations = &record.history.operations;
-        let first = record.findings.first();
-        let proof = first.map_or(&[][..], |finding| &finding.operations);
-        let calls = proof.iter().filter_map(|op| operations.get(op.0 as usize));
-        let calls = calls.map(|operation| discriminant(&operation.call)).collect();
+        let labels = record.labels.iter().filter(|label| !label.is_accepted);
         Failure {
             verdict: record.verdict,
             signature: run_summary::signature(record),
-            calls,
-            rules: record.findings.iter().map(Finding::signature).collect(),
+            primary: record.primary().cloned(),
+            rules: record.findings.iter().map(|it| (it.signature(), it.severity)).collect(),
+            defects: labels.map(|label| label.defect.clone()).collect(),
             is_undecided: !record.reason.is_empty(),
         }
     }
 
-    /// Whether another run fails the same way, with no new kinds of requests as evidence and no
-    /// additional problems, so that it will pass once the bug is fixed.
+    /// Whether another run has this failure, and no further problem that would remain once the bug
+    /// is fixed. One wrong state breaks many rules of safety, so those may differ.
     fn is_like(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
-        (other.verdict, &other.signature) == (self.verdict, &self.signature)
-            && other.rules.is_subset(&self.rules)
+        other.verdict == self.verdict
             && other.is_undecided <= self.is_undecided
-            && other.calls.iter().all(|call| self.calls.contains(call))
+            && other.rules.difference(&self.rules).all(|(_, it)| *it == Severity::Safety)
+            && (other.signature == self.signature || self.has_same_cause(&other))
+    }
+
+    /// Whether a violation of another rule of safety has the same cause, as far as findings tell:
+    /// the runs share a rule or a checker, and the other one shows no further known defect. A wrong
+    /// answer is not given up for a broken invariant, which no client sees.
+    fn has_same_cause(&self, other: &Failure) -> bool {
+        let Some((own, others)) = self.primary.as_ref().zip(other.primary.as_ref()) else {
+            return false;
+        };
+        own.severity == Severity::Safety
+            && own.signature() != others.signature()
+            && !own.is_assertion()
+            && (own.checker == others.checker || !self.rules.is_disjoint(&other.rules))
+            && other.defects.is_subset(&self.defects)
+            && (own.operations.is_empty() || !others.operations.is_empty())
     }
 }
 
-/// Runs attempts until the deadline.
+/// Runs attempts until the budget is spent.
 struct Runs<'a> {
     scenario: &'a Loaded,
     failure: Failure,
@@ -133,68 +142,52 @@ struct Runs<'a> {
     choice: &'a Choice,
     /// The limit of one attempt.
     cpu_time_max: Duration,
+    /// The CPU time that is left for all of them.
+    left: Duration,
     pool: Pool,
 }
 
-impl<'a> Runs<'a> {
-    /// What runs one attempt, on any thread.
-    fn runner(&self) -> impl Fn(&Attempt) -> RunRecord + use<'a> {
-        let Runs { scenario, choice, cpu_time_max, .. } = *self;
-        let deadline = self.pool.deadline();
-        move |Attempt { script, seed, .. }| {
-            let job = Job { scenario: &scenario.with_script(script.clone()), seed: *seed };
-            run_within(&job, choice, deadline, cpu_time_max)
-        }
+impl Judge for Runs<'_> {
+    fn has_time(&self) -> bool {
+        !self.left.is_zero() && self.pool.has_time()
     }
 
-    /// Runs attempts in parallel and returns those that reproduce the failure. Unless `wants_all`
-    /// is set, attempts after the first such one are not started.
-    fn judge(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
         let first = AtomicUsize::new(usize::MAX);
-        let run = self.runner();
-        let work = |(at, attempt): (usize, &Attempt)| {
-            if at > first.load(Ordering::Relaxed) && !wants_all {
-                return None;
-            }
-            let record = run(attempt);
-            let fails = self.failure.is_like(&record)
-                && record.operations <= attempt.operations_max
-                && self.cause.is_kept_by(&record);
-            if fails {
-                first.fetch_min(at, Ordering::Relaxed);
-            }
-            Some((at, fails.then_some(record)))
-        };
+        let left = Mutex::new(self.left);
+        let work =
+            |(at, Attempt { script, seed, operations_max, signature }): (usize, &Attempt)| {
+                let cpu_time = self.cpu_time_max.min(*lock(&left));
+                if cpu_time.is_zero() || at > first.load(Ordering::Relaxed) && !wants_all {
+                    return None;
+                }
+                let job = Job { scenario: &self.scenario.with_script(script.clone()), seed: *seed };
+                let record = run_within(&job, self.choice, None, cpu_time);
+                let mut left = lock(&left);
+                *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
+                drop(left);
+                let fails = self.failure.is_like(&record)
+                    && record.operations <= *operations_max
+                    && signature.as_ref().is_none_or(|signature| *signature == record.signature)
+                    && self.cause.is_kept_by(&record);
+                if fails {
+                    first.fetch_min(at, Ordering::Relaxed);
+                }
+                Some((at, fails.then_some(record)))
+            };
         let mut failed = Vec::new();
         self.pool.run(attempts.iter().enumerate(), work, |done, progress| {
             let Some((at, record)) = done else { return };
             progress.count(false);
             failed.extend(record.map(|record| (at, record)));
         });
+        self.left = *lock(&left);
+        failed.sort_by_key(|(at, _)| *at);
         failed
-    }
-}
-
-impl Judge for Runs<'_> {
-    fn has_time(&self) -> bool {
-        self.pool.has_time()
-    }
-
-    fn run(&mut self, attempt: &Attempt) -> RunRecord {
-        self.pool.progress.count(false);
-        self.runner()(attempt)
-    }
-
-    fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)> {
-        self.judge(attempts, false).into_iter().min_by_key(|(at, _)| *at)
-    }
-
-    fn count(&mut self, attempts: &[Attempt]) -> Option<u64> {
-        let failed = self.judge(attempts, true).len() as u64;
-        self.has_time().then_some(failed)
     }
 
     fn now_has(&mut self, lines: usize) {
-        self.pool.progress.status = Some(counted(lines, "lines left"));
+        let lines = counted(lines, "lines");
+        self.pool.progress.status = Some(format!("{lines}, {} CPU s left", self.left.as_secs()));
     }
 }

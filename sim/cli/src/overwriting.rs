@@ -63,7 +63,10 @@ const OUTPUTS: [Output; 6] = [
         id: "scenario_file",
         option: "--out",
         kind: "shrunk scenario",
-        is_own: |text| text.contains("\n# Needs ") && text.contains("\n# Recorded by detsim"),
+        is_own: |text| {
+            (text.contains("\n# Needs ") || text.contains("\n# Shrunk to "))
+                && text.contains("\n# Recorded by detsim")
+        },
     },
 ];
 

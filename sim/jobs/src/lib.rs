@@ -35,6 +35,7 @@ pub mod run;
 pub mod serve;
 mod settings;
 pub mod shrink;
+mod source;
 pub mod sweep;
 
 pub use detsim_campaign::criteria::Criteria;

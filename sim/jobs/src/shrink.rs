@@ -1,12 +1,10 @@
 //! Reduces a failing run to a small scenario: one that the user names, or those of a whole job.
-#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
-use detsim::shrink;
 use detsim_campaign::folder::{Folder, write};
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::Loaded;
@@ -19,6 +17,8 @@ use detsim_reports::summary;
 use detsim_results::command;
 use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 
+use crate::source::{Source, find};
+
 /// How many seeds are searched for a failure if none is given.
 const SEEDS: u64 = 100;
 /// Maximum number of failure signatures shrunk automatically, worst first.
@@ -27,11 +27,13 @@ const KINDS_MAX: usize = 5;
 /// What to shrink.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
+    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
     pub run: String,
     /// The seed, if the file has none. `None` means the first seed that fails.
     pub seed: Option<u64>,
-    /// For how long to try. Shrinking stops earlier when it makes no more progress.
+    /// Whether the programs of a bundle may run without the monitor's confirmation.
+    pub is_trusted: bool,
+    /// The CPU time of all attempts. Shrinking stops earlier when it has tried every edit.
     pub budget: Duration,
     /// The lines that contain one of these texts stay as they are.
     pub pin: Vec<String>,
@@ -106,10 +108,11 @@ fn shrink_one(
         return Err(Usage("replaying the run did not reproduce the failure".to_owned()));
     }
     let shrunk = shrink_run(&loaded, record, choice, budget, campaign.workers)?;
-    let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };
     let RunSummary { explanation, consequences, .. } = RunSummary::of(&shrunk.record);
     let small = ShrunkRun {
-        needs: shrink::needs(&shrunk.record, context.registry.vocabulary()) + unfinished,
+        needs: shrunk.ingredients.clone(),
+        has_untested: !shrunk.is_minimal,
+        is_unfinished: shrunk.is_unfinished,
         explanation,
         consequences,
         scenario: format!("{name}-small.scenario"),
@@ -129,15 +132,16 @@ fn shrink_one(
 ///
 /// If the run cannot be read or does not fail, or the result cannot be written.
 pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
-    let Named { mut loaded, seed, choice } = Named::find(&options.run, options.seed, context)?;
+    let Options { seed, is_trusted, .. } = *options;
+    let source = Source { name: options.run.clone(), seed, is_trusted };
+    let (Named { mut loaded, seed, choice }, _) = find(context, &source)?;
     choice.require_deterministic("shrink")?;
     options.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
-    let began = Instant::now();
     let record = failing(&loaded, seed, &choice)?;
     let RunRecord { seed, ref signature, .. } = record;
     context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
     interrupt::defer();
-    let budget = options.budget.saturating_sub(began.elapsed());
+    let budget = options.budget.saturating_sub(Duration::from_nanos(record.cpu_ns));
     let shrunk = shrink_run(&loaded, record, &choice, budget, context.workers())?;
     let text = scenario_text(&loaded, &shrunk);
     let kept = match &options.file {

@@ -150,6 +150,12 @@ pub fn defect_lines(run: &RunRecord) -> Vec<String> {
 pub struct ShrunkRun {
     /// What the failure requires: `3 members, one network fault for 1.2 s, 4 operations`.
     pub needs: String,
+    /// Whether shrinking has left some of that untested, so that the failure may need less.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_untested: bool,
+    /// Whether shrinking ran out of time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unfinished: bool,
     /// Its failure in one sentence.
     #[serde(default)]
     pub explanation: String,
@@ -160,6 +166,13 @@ pub struct ShrunkRun {
     pub scenario: String,
     /// Relative path of its page.
     pub page: String,
+}
+
+impl ShrunkRun {
+    /// The words that go before `needs`. They claim only what was tested.
+    pub fn verb(&self) -> &'static str {
+        if self.has_untested { "shrunk to" } else { "needs" }
+    }
 }
 
 /// The goals of applications, each with the number of runs that have reached it.

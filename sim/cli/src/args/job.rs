@@ -167,9 +167,9 @@ impl FormatArgs {
 /// The shrinking that follows many runs.
 #[derive(Args, Debug)]
 pub struct ShrinkArgs {
-    /// For how long each kind of failure is shrunk.
+    /// The CPU time for shrinking each kind of failure.
     ///
     /// Its shortest run is reduced as by `detsim shrink`. `0s` turns that off.
-    #[arg(long, value_name = "TIME", value_parser = time_or_zero, default_value = "20s")]
+    #[arg(long, value_name = "TIME", value_parser = time_or_zero, default_value = "1m")]
     pub shrink: Duration,
 }

@@ -13,17 +13,17 @@ use crate::args::{CriteriaArgs, WorkerArgs, WorldArgs, configured, time};
 
 #[derive(Args, Debug)]
 pub struct Shrink {
-    /// A scenario, `swarm`, or a run's plan, record or report.
+    /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: String,
     /// The seed, if the file does not name it.
     ///
     /// Default: the first seed that fails.
     #[arg(long)]
     seed: Option<u64>,
-    /// Stop after this time.
+    /// Stop after this much CPU time.
     ///
-    /// Shrinking stops earlier when it makes no more progress.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
+    /// Shrinking stops earlier when it has tried every edit.
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "5m")]
     budget: Duration,
     /// Keep the lines that contain this text.
     ///
@@ -36,6 +36,9 @@ pub struct Shrink {
     /// repository).
     #[arg(long = "out", short = 'o', value_name = "FILE")]
     scenario_file: Option<PathBuf>,
+    /// Run the programs of a bundle without asking.
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
@@ -46,13 +49,16 @@ pub struct Shrink {
 
 pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.workers, &command.criteria])?;
-    let Shrink { run, seed, budget, pin, scenario_file: file, .. } = command;
-    let shrunk = shrink::shrink(context, &Options { run, seed, budget, pin, file })?;
+    let Shrink { run, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
+    let shrunk = shrink::shrink(context, &Options { run, seed, is_trusted, budget, pin, file })?;
     let command = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
     println!("{}", shrunk.text);
     if shrunk.is_unfinished && !interrupt::is_requested() {
         let budget = show_duration(budget);
-        println!("The time budget of {budget} ran out. To continue, run `{}`.", command("shrink"));
+        println!(
+            "Shrinking is unfinished after {budget} of CPU time. To continue, run `{}`.",
+            command("shrink")
+        );
     }
     println!("{}", command("replay"));
     Ok(interrupt::exit_code(0))

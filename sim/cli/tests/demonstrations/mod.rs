@@ -140,8 +140,9 @@ fn a_spent_budget_is_mentioned() {
     let script = "cluster n1\nstart all\nput a 1\nput k v\nget k; expect value=w\n";
     std::fs::write(workdir.0.join("it"), script).unwrap();
     let spent = text(&workdir.run(&["shrink", "it", "--budget", "1ns"]).stdout);
-    assert!(spent.contains("The time budget of 1ns ran out") && spent.contains("put a"), "{spent}");
+    assert!(spent.contains("unfinished after 1ns") && spent.contains("put a"), "{spent}");
+    assert!(spent.contains("To continue, run `") && !spent.contains("Needs"), "{spent}");
     let small = text(&workdir.run(&["shrink", "it"]).stdout);
-    assert!(!small.contains("ran out") && !small.contains("put a"), "{small}");
+    assert!(!small.contains("unfinished") && !small.contains("put a"), "{small}");
     assert!(small.contains("\nput k v"), "{small}");
 }

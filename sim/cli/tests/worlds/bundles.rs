@@ -47,7 +47,7 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
     // This fails if there is more than one.
     shell(&workdir, "mv $(find out -name '*.bundle') it.bundle; rm -r out it.scenario");
     assert_prints(&workdir, "replay it.bundle", "expected value=2");
-    assert_prints(&workdir, "shrink it.bundle", "it.bundle is a bundle");
+    assert_prints(&workdir, "shrink it.bundle", "# Shrunk to 1 member");
     for (change, expected) in [
         ("head -c -4 ../it.bundle", "the bundle is damaged"),
         ("echo text", "the bundle is damaged"),

@@ -47,7 +47,7 @@ fn an_unmet_expectation_is_not_shrunk_to_one_that_no_cluster_could_meet() {
 }
 
 #[test]
-fn needs_names_every_fault() {
+fn needs_names_every_fault_that_shrinking_can_remove() {
     let record = simulate(
         "cluster n1 n2 n3\nstart all\nput k v\ncut n1 | n2\ndisk n2 sync-latency=5ms\n\
          clock n1 jump=+5s\nheal\nkill n1\nkill n2 n3\nstart n1 wipe token=other\n",
@@ -55,6 +55,6 @@ fn needs_names_every_fault() {
     assert_eq!(
         needs(&record, VOCABULARY),
         "3 members, 1 partition, 1 disk `sync-latency` fault (n2), 1 clock `jump` fault (n1), \
-         3 kills (n1 n2 n3), 1 disk wipe (n1), 1 `initial-cluster-token` override (n1), 1 operation"
+         3 kills (n1 n2 n3), 1 disk wipe (n1), 1 operation"
     );
 }

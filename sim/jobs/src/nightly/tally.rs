@@ -107,7 +107,7 @@ pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Fail
         runs,
         seed: run.seed,
         explanation: run.headline().to_owned(),
-        needs: run.small.as_ref().map(|small| small.needs.clone()).unwrap_or_default(),
+        needs: run.small.iter().filter(|small| !small.has_untested).map(|it| &*it.needs).collect(),
         command: run.command.clone(),
         page: run.page.clone(),
         bundle: beside("bundle").filter(|it| folder.path().join(it).is_file()),

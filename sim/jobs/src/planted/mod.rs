@@ -122,7 +122,7 @@ pub fn shrink(
         let began = Instant::now();
         let small = shrink_run(scenario, record, &Choice::default(), each, context.workers())?;
         seconds.push(began.elapsed().as_secs());
-        let Shrunk { script, record, .. } = small;
+        let Shrunk { script, record, ingredients, .. } = small;
         lines.push(script.statements().count() as u64);
         let without = sound(&scenario.with_script(script))?;
         let is_silent = simulate(&without, record.seed).verdict == Verdict::Passed;
@@ -132,7 +132,7 @@ pub fn shrink(
             scenario.name,
             lines[lines.len() - 1],
             seconds[seconds.len() - 1],
-            detsim::shrink::needs(&record, context.registry.vocabulary()),
+            ingredients,
             if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
         ));
     }

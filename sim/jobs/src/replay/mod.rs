@@ -1,5 +1,5 @@
-//! Repeats one run and compares it with its record. It can also write the run's HTML report, or
-//! compare the run with another.
+//! Repeats one run and compares it with its record. It can also write the run's HTML report or
+//! a bug report, or compare the run with another.
 
 mod certainty;
 mod diff;
@@ -8,9 +8,8 @@ mod original;
 
 use std::path::{Path, PathBuf};
 
-use detsim::Json;
 use detsim::run::planned_seed;
-use detsim_campaign::bundle::{self, Bundle};
+use detsim_campaign::bundle;
 use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{Job, Keep, run_one};
@@ -26,17 +25,8 @@ pub use self::diff::{Difference, diff};
 pub use self::explain::{Explained, explain};
 use self::original::Original;
 use crate::nightly;
-
-/// Names one run.
-#[derive(Clone, Debug, Default)]
-pub struct Source {
-    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
-    pub name: String,
-    /// The seed, if the file does not name it.
-    pub seed: Option<u64>,
-    /// Whether the programs of a bundle may run without the monitor's confirmation.
-    pub is_trusted: bool,
-}
+pub use crate::source::Source;
+use crate::source::{find, is_record, read_record};
 
 /// What to do beside the replay.
 #[derive(Clone, Debug, Default)]
@@ -131,57 +121,6 @@ fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(
     context.monitor.note(&evidence::keep_run(&folder, record, &mut run_summary)?);
     let location = shown(folder.path());
     summary::evidence(&run_summary, &location).iter().for_each(|line| context.monitor.note(line));
-    Ok(())
-}
-
-/// The run that the source names, and its earlier record if there is one.
-fn find(context: &Context, source: &Source) -> Result<(Named, Option<RunRecord>), Usage> {
-    let path = Path::new(&source.name);
-    if is_bundle(path) {
-        let bundle = Bundle::read(path, context.registry)?;
-        confirm(context, source, &bundle.programs())?;
-        let folder = Folder::open(None, "replay")?;
-        let plan = shown(&folder.path().join(Bundle::PLAN));
-        context.monitor.note(&format!("the bundle's plan is {plan}"));
-        let named = bundle.unpack(&folder, context)?;
-        context.warn(&named.choice);
-        return Ok((Named { seed: source.seed.or(named.seed), ..named }, Some(bundle.record)));
-    }
-    let named = Named::find(&source.name, source.seed, context)?;
-    if is_record(path) {
-        return Ok((named, Some(read_record(path)?)));
-    }
-    // A report keeps a record beside its plan and its page. An edited plan is another run.
-    let beside = read_record(&path.with_extension("json")).ok();
-    let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
-    let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
-    Ok((named, beside))
-}
-
-fn is_record(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "json") && path.is_file()
-}
-
-fn read_record(path: &Path) -> Result<RunRecord, Usage> {
-    let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
-    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
-    RunRecord::from_json(&text)
-        .map_err(|error| fail(format!("cannot be read as a run record: {error}")))
-}
-
-/// Lists the programs of a bundle, and asks whether they may run, unless it is trusted.
-fn confirm(context: &Context, source: &Source, programs: &[String]) -> Result<(), Usage> {
-    if programs.is_empty() {
-        return Ok(());
-    }
-    let monitor = context.monitor;
-    monitor.note(&format!("{} runs these programs, with your permissions:", source.name));
-    for program in programs {
-        monitor.note(&format!("  {}", program.replace(char::is_control, "?")));
-    }
-    if !source.is_trusted && !monitor.confirm("Run them?") {
-        return Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned()));
-    }
     Ok(())
 }
 

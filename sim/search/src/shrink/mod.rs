@@ -1,15 +1,19 @@
-//! Shrinking: reduces a failing script as long as it fails the same way. Delta debugging (Zeller
-//! and Hildebrandt, 2002) removes lines, members and words in ever smaller groups; then times and
-//! numbers are reduced.
+//! Shrinking: reduces a failing script as long as it fails for the same reason.
 //!
-//! Changing a script perturbs its run, so the same failure may need a different seed. Other seeds
-//! are where the time goes, so they are spent on the candidates that promise most (see `Effort`),
-//! and more of them if the failure is rare. This module runs nothing: a `Judge` decides whether an
-//! attempt reproduces the failure.
+//! It begins with guesses from the run's record (`evidence`), the cheapest first. The first guess
+//! that fails then loses lines, words and time (`edits`), in the order that `beliefs` chooses.
 //!
-//! The same rule can often be broken for a trivial reason, such as the only disk being wiped. A
-//! judge therefore also asks `Cause` whether an attempt is any harder on the cluster.
+//! Any edit perturbs a run, so a race can vanish or return by chance. Each version of the script is
+//! therefore also run with other seeds. That says how much a passing run proves, and whether an
+//! edit has made the failure depend on one seed, in which case it is taken back.
+//!
+//! This module runs nothing: a `Judge` decides whether an attempt reproduces the failure. The same
+//! rule can often be broken for a trivial reason, such as the only disk being wiped. A judge
+//! therefore also asks `Cause` whether an attempt is any harder on the cluster.
 
+mod beliefs;
+mod edits;
+mod evidence;
 mod lines;
 mod loss;
 mod needs;
@@ -18,32 +22,34 @@ mod requests;
 mod tests;
 mod unmet;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeSet;
 
+use beliefs::Beliefs;
 use detsim_language::{Script, Vocabulary, parse};
-use detsim_record::{RunRecord, Time, Verdict};
-use lines::{Edit, Lines};
+use detsim_record::{RunRecord, Verdict};
+use edits::Edits;
+use evidence::{Evidence, Guess};
+use lines::{Line, Lines, digest};
 pub use loss::Loss;
 pub use needs::needs;
 use unmet::Unmet;
 
-/// The number of other seeds sampled to estimate how often a script fails.
+/// The number of other seeds with which the result is run, to say how often it fails.
 pub const SAMPLE: u64 = 8;
-/// The number of candidates generated per batch.
-const TOGETHER: usize = 16;
-/// Maximum number of seeds tried per candidate.
-const SEEDS_MAX: u64 = 12;
-/// The seeds of a candidate that lacks a whole part.
-const PART_SEEDS: u64 = 4;
-/// The budget of client operations over all seeds of one candidate: about a second of CPU time.
-const OPERATIONS: u64 = 5_000;
-/// Maximum number of requests that may be written into a script in place of its workloads.
-const REQUESTS_MAX: usize = 400;
-/// Up to this many lines, explicit requests are preferred to a workload even if they are longer.
-const SHORT: usize = 11;
-/// From this many lines on, a script loses whole parts before single lines.
-const LONG: usize = 25;
+/// The other seeds of the search. The result is counted with seeds that it was not fitted to.
+const SEEDS: [u64; 5] = [101, 102, 103, 104, 105];
+/// Edits are taken back if the script then fails with less than this share of them.
+const RELIABLE: f64 = 0.8;
+/// A script that fails with a greater share is not made longer in order to fail more often.
+const MOSTLY: f64 = 0.6;
+/// The number of attempts that are prepared together, for the case that all of them pass.
+const TOGETHER: usize = 4;
+/// With more lines than this, a result with explicit requests is compared with one with workloads.
+const SHORT: usize = 20;
+/// A workload hides what its clients do, so it counts as this many more lines.
+const WORKLOAD_LINES: usize = 6;
+/// How many chances a run gives to a race that fails with few seeds.
+const ROUNDS: u64 = 8;
 
 /// A run to try.
 #[derive(Clone, Debug)]
@@ -54,18 +60,17 @@ pub struct Attempt {
     pub seed: u64,
     /// The attempt counts only if it has at most this many client operations.
     pub operations_max: u64,
+    /// If this is set, the attempt counts only with this `RunRecord::signature`.
+    pub signature: Option<String>,
 }
 
 /// Runs attempts and decides whether they reproduce the failure.
 pub trait Judge {
     /// Whether anything more can be tried.
     fn has_time(&self) -> bool;
-    /// Runs an attempt and returns its record, whatever the verdict.
-    fn run(&mut self, attempt: &Attempt) -> RunRecord;
-    /// The index and record of the first attempt that reproduces the failure.
-    fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)>;
-    /// How many attempts reproduce the failure; `None` if time ran out.
-    fn count(&mut self, attempts: &[Attempt]) -> Option<u64>;
+    /// The index and record of each attempt that reproduces the failure, in order. Unless
+    /// `wants_all` is set, the attempts after the first such one may be left out.
+    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)>;
     /// Reports the current line count, for progress display.
     fn now_has(&mut self, lines: usize);
 }
@@ -121,9 +126,13 @@ pub struct Shrunk {
     pub script: Script,
     /// The record of its run.
     pub record: RunRecord,
+    /// Its members, faults and operations.
+    pub ingredients: String,
+    /// Whether removing each of them was tried, and lost the failure.
+    pub is_minimal: bool,
     /// How many of `SAMPLE` other seeds reproduce the failure; `None` if time ran out.
     pub often: Option<u64>,
-    /// Time ran out before every candidate was tried.
+    /// Time ran out before every edit was tried.
     pub is_unfinished: bool,
 }
 
@@ -136,372 +145,304 @@ pub fn shrink(
 ) -> Shrunk {
     let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
     let lines = Lines::of(script, vocabulary, &needed.unwrap_or_default());
-    let seed = record.seed;
-    let (tried, rejected) = Default::default();
-    let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried, rejected };
-    shrinker.drop_the_rest();
-    shrinker.leave_out_parts();
-    shrinker.reduce();
-    shrinker.write_out();
-    shrinker.leave_out_flags();
-    shrinker.round();
+    let keeps_deadlines = record.verdict != Verdict::Safety;
+    let original = lines.clone();
+    let mut shrinker = Shrinker { judge, original, keeps_deadlines, passed: BTreeSet::new() };
+    let small = shrinker.smallest(Version { lines, record, fails: Vec::new() });
     let is_unfinished = !shrinker.judge.has_time();
-    let often = shrinker.failing_seeds();
-    let Shrinker { lines, seed, record, .. } = shrinker;
-    let script = lines.script(seed).unwrap_or_else(|| script.clone());
-    Shrunk { script, record: RunRecord { is_shrunk: true, ..record }, often, is_unfinished }
+    let ingredients = needs(&small.record, vocabulary);
+    let checked = small.lines.with_checks_of(&shrinker.original);
+    let mut small = shrinker.reproduce(checked, small.record.seed).unwrap_or(small);
+    let others =
+        Vec::from_iter((1..).filter(|seed| *seed != small.record.seed).take(SAMPLE as usize));
+    small.fails = shrinker.run_with(&small.lines, &others).0;
+    let small = shrinker.amplified(small, Lines::with_longer_stalls, &others);
+    let Version { lines, record, fails } =
+        shrinker.amplified(small, |it| it.repeated(ROUNDS), &others);
+    let often = fails.into_iter().map(u64::from).sum();
+    Shrunk {
+        script: lines.script(record.seed).unwrap_or_else(|| script.clone()),
+        record: RunRecord { is_shrunk: !is_unfinished, ..record },
+        ingredients,
+        is_minimal: !is_unfinished && !lines.all.iter().any(Line::is_pinned),
+        often: shrinker.judge.has_time().then_some(often),
+        is_unfinished,
+    }
 }
 
-/// How many seeds a candidate gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Effort {
-    /// Only the failing seed.
-    Least,
-    /// One more, unless most seeds fail: the candidate has as many lines as before, or smaller
-    /// groups follow if it is rejected.
-    Some,
-    /// `PART_SEEDS`, even if runs are long: the candidate makes all later ones cheaper.
-    Part,
-    /// Enough to expect two failures if the candidate fails as often as the script.
-    Full,
+/// A script that reproduces the failure.
+#[derive(Clone)]
+struct Version {
+    lines: Lines,
+    /// The record of a failing run, which has the seed.
+    record: RunRecord,
+    /// Whether it fails with each of the `SEEDS` that were tried.
+    fails: Vec<bool>,
+}
+
+impl Version {
+    /// The share of other seeds with which it fails.
+    fn rate(&self) -> f64 {
+        self.fails.iter().filter(|fails| **fails).count() as f64 / self.fails.len().max(1) as f64
+    }
+
+    /// Whether most seeds pass.
+    fn is_rare(&self) -> bool {
+        self.rate() < 0.5
+    }
+
+    /// How much there is to read, in lines.
+    fn length(&self) -> usize {
+        self.lines.all.len() + if self.lines.has("workload") { WORKLOAD_LINES } else { 0 }
+    }
 }
 
 /// The state of a shrink in progress.
 struct Shrinker<'a> {
     judge: &'a mut dyn Judge,
-    lines: Lines,
-    seed: u64,
-    record: RunRecord,
-    /// How many of `SAMPLE` other seeds reproduce the failure.
-    often: u64,
-    /// The candidates that did not reproduce it, by their digests and seeds.
-    tried: BTreeSet<(u64, u64)>,
-    /// The edits that led to those, each with its number of seeds and the script's length at the
-    /// time. An edit gets as many seeds again only after lines have gone.
-    rejected: BTreeMap<Edit, (usize, usize)>,
+    /// The lines as they were given.
+    original: Lines,
+    /// Whether the failure is about time, so that its deadlines must not change.
+    keeps_deadlines: bool,
+    /// The attempts that did not reproduce it, by their digests and seeds.
+    passed: BTreeSet<(u64, u64)>,
 }
 
 impl Shrinker<'_> {
-    /// Ends the script when its failure has shown. That leaves the run up to there as it is, so it
-    /// needs no other seed, and it makes all later attempts cheaper.
-    fn drop_the_rest(&mut self) {
-        self.attempt(self.lines.without_ends(), Effort::Least, u64::MAX);
-        self.end_sooner(Effort::Least);
+    /// Reduces the first guess that fails, and then looks for a better form of the result.
+    fn smallest(&mut self, whole: Version) -> Version {
+        let vocabulary = whole.lines.vocabulary;
+        let record = whole.record.clone();
+        let Some(evidence) = Evidence::of(&record, vocabulary) else { return self.reduce(whole) };
+        let has_guesses = whole.lines.has("workload") && !whole.lines.has("app");
+        let mut guesses = Vec::new();
+        if has_guesses {
+            guesses.extend(evidence.with_requests().into_iter().chain(evidence.with_workloads()));
+        }
+        let first = self.guess(guesses, record.seed);
+        let first = first.or_else(|| self.reproduce(evidence.until_finding(), record.seed));
+        let small = self.reduce(first.unwrap_or(whole));
+        let Some(later) = Evidence::of(&small.record, vocabulary).filter(|_| has_guesses) else {
+            return small;
+        };
+        let guesses = if small.lines.has("workload") {
+            let mut explicit = later.with_requests();
+            explicit.retain(|guess| guess.lines.all.len() < 5 * SHORT);
+            explicit
+        } else if small.is_rare() || small.length() > SHORT {
+            evidence.with_workloads()
+        } else {
+            // A sequence is easier to read and to repeat than requests at fixed times.
+            let sequences = later.with_requests().into_iter().filter(|guess| !guess.is_concurrent);
+            Vec::from_iter(
+                sequences.max_by_key(|guess| guess.cost).filter(|_| small.lines.has("run")),
+            )
+        };
+        let Some(other) = self.guess(guesses, small.record.seed) else { return small };
+        let other = self.reduce(other);
+        // Without time, other seeds were not tried.
+        let has_time = self.judge.has_time();
+        std::cmp::min_by_key(other, small, |it| (it.is_rare() && has_time, it.length()))
     }
 
-    /// Removes whole parts. Each gives another run, but what fails without them fails for fewer
-    /// reasons, and costs less to try.
-    fn leave_out_parts(&mut self) {
-        if self.lines.len() < LONG {
-            return;
-        }
-        let mut kept = 0;
-        while let Some(found) =
-            self.attempt(self.lines.without_parts().into_iter().skip(kept), Effort::Part, u64::MAX)
-        {
-            kept += found;
-        }
+    /// The version with these lines, if they fail with this seed.
+    fn reproduce(&mut self, lines: Lines, seed: u64) -> Option<Version> {
+        let attempt = self.attempt(lines, seed)?;
+        self.first(vec![attempt]).map(|(_, version)| version)
     }
 
-    /// Repeats all passes until none makes progress or time runs out.
-    fn reduce(&mut self) {
-        // The first round has the longest runs and the most to remove, so it tries few seeds.
-        self.often = SAMPLE / 2;
-        let mut sampled = None;
-        loop {
-            let before = self.lines.clone();
-            self.narrow_stalls();
-            self.leave_out_lines();
-            self.attempt([self.lines.without_compactions()], Effort::Full, u64::MAX);
-            self.leave_out_members();
-            self.end_sooner(Effort::Some);
-            self.leave_out_words();
-            self.leave_out_items();
-            self.lessen();
-            self.shorten_pauses();
-            if self.lines == before && sampled.is_some() || !self.judge.has_time() {
-                return;
+    /// The cheapest guess that fails with several seeds, or else the one that fails most often.
+    fn guess(&mut self, guesses: Vec<Guess>, seed: u64) -> Option<Version> {
+        // A guess that depends on luck gets more seeds, as far as that costs less than the next.
+        let mut tries = Vec::new();
+        for Guess { lines, cost, is_concurrent } in guesses {
+            if is_concurrent {
+                tries.push((2 * cost, lines.with_longer_stalls(), SEEDS[0]));
             }
-            if sampled.replace(self.lines.len()) != Some(self.lines.len()) {
-                self.look_how_often();
-            }
+            tries.push((cost, lines, seed));
         }
+        tries.sort_by_key(|(cost, ..)| *cost);
+        let mut best: Option<Version> = None;
+        for (_, lines, seed) in tries {
+            let Some(version) = self.reproduce(lines, seed) else { continue };
+            let version = self.sampled(version);
+            if version.rate() > 0.3 {
+                return Some(version);
+            }
+            best = best.filter(|best| best.rate() >= version.rate()).or(Some(version));
+        }
+        best
     }
 
-    /// Tries candidates in order. Adopts the first that reproduces the failure and returns its
-    /// index.
-    fn attempt(
-        &mut self,
-        candidates: impl IntoIterator<Item = Lines>,
-        effort: Effort,
-        operations_max: u64,
-    ) -> Option<usize> {
-        let mut candidates = candidates.into_iter().enumerate();
+    /// Applies edits until none is left that keeps the failure, or time runs out.
+    fn reduce(&mut self, mut version: Version) -> Version {
+        let keeps_deadlines = self.keeps_deadlines;
+        version = self.sampled(version);
+        version = self.amplified(version, Lines::with_longer_stalls, &SEEDS);
+        let mut first = edits::settings(&version.lines, true, keeps_deadlines);
+        first.extend(edits::coarse(&version.lines, true));
+        version = self.edit(version, first);
+        version = self.narrow_stalls(version);
         while self.judge.has_time() {
-            // A long script has very many candidates, so generate them lazily.
-            let mut some: Vec<(usize, Lines)> = candidates.by_ref().take(TOGETHER).collect();
-            if some.is_empty() {
+            let mut fine = edits::settings(&version.lines, false, keeps_deadlines);
+            fine.extend(edits::fine(&version.lines, keeps_deadlines));
+            version = self.edit(version, fine);
+            let before = version.lines.all.clone();
+            let coarse = edits::coarse(&version.lines, false);
+            version = self.edit(version, coarse);
+            if version.lines.all == before {
                 break;
             }
-            some.retain(|(_, lines)| *lines != self.lines && lines.keeps_pins_of(&self.lines));
-            if let Some(found) = self.attempt_some(&some, effort, operations_max) {
-                return Some(found);
-            }
         }
-        None
+        version
     }
 
-    fn attempt_some(
+    /// Replaces samples of sites with the lines of source at which threads stalled last.
+    fn narrow_stalls(&mut self, version: Version) -> Version {
+        let places = evidence::latest_places(&version.record);
+        let is_narrow = version.lines.text().contains("places=");
+        let counts = [3, 24, usize::MAX].into_iter().filter(|_| !places.is_empty() && !is_narrow);
+        let guesses = counts.map(|count| {
+            let lines = version.lines.stalling_at(&places[..places.len().min(count)]);
+            Guess { lines, cost: 1, is_concurrent: true }
+        });
+        let narrow = self.guess(guesses.collect(), version.record.seed);
+        narrow.filter(|narrow| narrow.is_rare() <= version.is_rare()).unwrap_or(version)
+    }
+
+    /// A changed script in place of one that often passes, if that fails with more of these seeds.
+    fn amplified(
         &mut self,
-        some: &[(usize, Lines)],
-        effort: Effort,
-        operations_max: u64,
-    ) -> Option<usize> {
-        let mut attempts = Vec::new();
-        let mut owners = Vec::new();
-        let length = self.lines.len();
-        let edits = Vec::from_iter(some.iter().map(|(_, lines)| lines.edit_of(&self.lines)));
-        let all = self.seeds(effort);
-        for (owner, (_, lines)) in some.iter().enumerate() {
-            let earlier = self.rejected.get(&edits[owner]);
-            let is_stale = earlier.is_some_and(|it| it.0 >= all.len() && it.1 <= length);
-            let mut seeds = if is_stale { vec![self.seed] } else { all.clone() };
-            let digest = lines.digest();
-            seeds.retain(|seed| !self.tried.contains(&(digest, *seed)));
-            attempts.extend(with_seeds(lines, &seeds, operations_max));
-            owners.resize(attempts.len(), (owner, digest));
+        version: Version,
+        change: fn(&Lines) -> Lines,
+        seeds: &[u64],
+    ) -> Version {
+        let lines = change(&version.lines);
+        if version.rate() > MOSTLY || lines.all == version.lines.all {
+            return version;
         }
-        let found = self.judge.first(&attempts);
-        let failed = found.as_ref().map_or(attempts.len(), |(at, _)| *at);
-        self.tried.extend(owners.iter().zip(&attempts[..failed]).map(|(it, of)| (it.1, of.seed)));
-        let end = owners.get(failed).map_or(some.len(), |(owner, _)| *owner);
-        self.rejected.extend(edits[..end].iter().map(|edit| (*edit, (all.len(), length))));
-        (_, self.record) = found?;
-        (self.lines, self.seed) = (some[end].1.clone(), attempts[failed].seed);
-        self.judge.now_has(self.lines.len() + 1);
-        Some(some[end].0)
+        let (fails, record) = self.run_with(&lines, seeds);
+        let changed = record.map(|record| Version { lines, record, fails });
+        changed.filter(|it| it.rate() > version.rate() && self.judge.has_time()).unwrap_or(version)
     }
 
-    /// The failing seed followed by others; fewer if runs are long.
-    fn seeds(&self, effort: Effort) -> Vec<u64> {
-        let wanted = match effort {
-            Effort::Least => 1,
-            Effort::Part => PART_SEEDS,
-            Effort::Some => 1 + u64::from(self.often < SAMPLE * 3 / 4),
-            Effort::Full => (2 * SAMPLE / (self.often + 1)).min(SEEDS_MAX),
-        };
-        let others = (1..).filter(|seed| *seed != self.seed);
-        let most = if effort == Effort::Part { wanted } else { self.affordable() };
-        let count = wanted.min(most).max(1) as usize;
-        std::iter::once(self.seed).chain(others).take(count).collect()
-    }
-
-    /// Estimates the failure rate. If runs are too long to sample, assumes that it is low.
-    fn look_how_often(&mut self) {
-        self.often = 0;
-        if self.affordable() >= SAMPLE {
-            self.often = self.failing_seeds().unwrap_or(0);
-        }
-    }
-
-    /// How many of `SAMPLE` other seeds reproduce the failure.
-    fn failing_seeds(&mut self) -> Option<u64> {
-        let others = (1..).filter(|seed| *seed != self.seed).take(SAMPLE as usize);
-        self.judge.count(&with_seeds(&self.lines, &others.collect::<Vec<u64>>(), u64::MAX))
-    }
-
-    /// How many seeds per candidate fit in the operation budget.
-    fn affordable(&self) -> u64 {
-        OPERATIONS / self.record.operations.max(1)
-    }
-
-    /// Delta debugging over `count` parts: removes ever smaller groups, starting from the end.
-    /// `without` builds the script without a range of its current parts. `effort` is for single
-    /// parts.
-    fn leave_out(
-        &mut self,
-        count: impl Fn(&Lines) -> usize,
-        without: impl Fn(&Lines, Range<usize>) -> Lines,
-        (effort, operations_max): (Effort, u64),
-    ) {
-        let mut size = count(&self.lines).next_power_of_two();
-        while size > 0 && self.judge.has_time() {
-            let effort = if size == 1 { effort } else { Effort::Some };
-            let mut end = count(&self.lines);
-            while end > 0 {
-                let lines = self.lines.clone();
-                let group = |nth: usize| end.saturating_sub((nth + 1) * size)..end - nth * size;
-                let groups = (0..end.div_ceil(size)).map(|nth| without(&lines, group(nth)));
-                match self.attempt(groups, effort, operations_max) {
-                    Some(found) => end = group(found).start.min(count(&self.lines)),
-                    None => break,
-                }
+    /// Applies as many edits as keep the failure. If the result fails with fewer seeds, this takes
+    /// back the edits on which one of the lost seeds depends.
+    fn edit(&mut self, base: Version, edits: Edits) -> Version {
+        // The first try has the seed that failed, so it does better than other seeds.
+        let chance = (1.0 + 3.0 * base.rate()).max(2.0) / 4.0;
+        let (mut small, mut applied) = self.search(&base, edits, base.record.seed, chance);
+        while !base.is_rare() && small.rate() < RELIABLE.min(base.rate()) {
+            let mut outcomes = base.fails.iter().zip(&small.fails);
+            let Some(lost) = outcomes.position(|(before, now)| before > now) else { break };
+            // Probably a single edit is to blame.
+            let total: f64 = applied.iter().map(|(_, prior)| prior.risk).sum();
+            applied.iter_mut().for_each(|(_, prior)| prior.risk /= total.max(1.0));
+            let (safer, fewer) = self.search(&base, applied, SEEDS[lost], 1.0);
+            if safer.rate() <= small.rate() || !self.judge.has_time() {
+                break;
             }
-            size /= 2;
+            small = safer;
+            applied = fewer;
         }
+        small
     }
 
-    /// Removes lines. Those that most failures need would spoil any group, so they go one by one.
-    fn leave_out_lines(&mut self) {
-        let without = |lines: &Lines, group: Range<usize>| {
-            lines.without_lines(&lines.details()[group].iter().copied().collect())
-        };
-        self.leave_out(|lines| lines.details().len(), without, (Effort::Full, u64::MAX));
-        for line in self.lines.frame().into_iter().rev() {
-            self.attempt([self.lines.without_lines(&[line].into())], Effort::Full, u64::MAX);
-        }
-    }
-
-    fn leave_out_members(&mut self) {
-        let without =
-            |lines: &Lines, group: Range<usize>| lines.without_members(&lines.members()[group]);
-        self.leave_out(|lines| lines.members().len(), without, (Effort::Full, u64::MAX));
-    }
-
-    /// A removed setting reverts to its default, which may be larger, so operations are capped.
-    fn leave_out_words(&mut self) {
-        let without =
-            |lines: &Lines, group: Range<usize>| lines.without_words(&lines.words()[group]);
-        let limits = (Effort::Some, self.record.operations);
-        self.leave_out(|lines| lines.words().len(), without, limits);
-    }
-
-    fn leave_out_items(&mut self) {
-        let without =
-            |lines: &Lines, group: Range<usize>| lines.without_items(&lines.items()[group]);
-        self.leave_out(|lines| lines.items().len(), without, (Effort::Full, u64::MAX));
-    }
-
-    /// A flag that stays looks like a part of the cause, so at the end each gets all seeds.
-    fn leave_out_flags(&mut self) {
-        for flag in self.lines.flags().into_iter().rev() {
-            self.attempt(
-                [self.lines.without_words(&[flag])],
-                Effort::Full,
-                2 * self.record.operations,
-            );
-        }
-    }
-
-    /// Replaces samples of sites with the lines of source that matter. Those stalled shortly before
-    /// the finding, so ever more of the latest are tried, and then ever smaller groups of them are
-    /// left out.
-    fn narrow_stalls(&mut self) {
-        let mut places = latest_places(&self.record);
-        if places.is_empty()
-            || self
-                .attempt([self.lines.without_lines(&self.lines.stalls())], Effort::Some, u64::MAX)
-                .is_some()
-        {
-            return;
-        }
-        let lines = self.lines.clone();
-        let mut counts = Vec::from_iter([1, 3, 8, 24, usize::MAX].map(|it| places.len().min(it)));
-        counts.dedup();
-        let candidates = counts.iter().map(|count| lines.stalling_at(&places[..*count]));
-        let Some(found) = self.attempt(candidates, Effort::Full, u64::MAX) else { return };
-        places.truncate(counts[found]);
-        let mut size = places.len() / 2;
-        while size > 0 {
-            let without = |group: &[String]| {
-                Vec::from_iter(places.iter().filter(|it| !group.contains(it)).cloned())
-            };
-            let rests = Vec::from_iter(places.chunks(size).map(without));
-            match self.attempt(rests.iter().map(|it| lines.stalling_at(it)), Effort::Full, u64::MAX)
+    /// Tries edits with a seed, and again with other seeds as far as a passing run leaves doubt.
+    /// `chance` is the probability that a harmless edit keeps the failure. Returns the result, and
+    /// the edits that lead to it.
+    fn search(&mut self, base: &Version, edits: Edits, seed: u64, chance: f64) -> (Version, Edits) {
+        let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
+        let mut current = base.clone();
+        let mut seed = seed;
+        while self.judge.has_time() {
+            // A removed setting reverts to its default, which may ask for more requests.
+            let operations_max = 2 * current.record.operations + 100;
+            let mut attempts = Vec::new();
+            let mut if_failing = Vec::new();
+            while attempts.len() < TOGETHER
+                && let Some(group) = beliefs.next()
             {
-                Some(found) => places.clone_from(&rests[found]),
-                None => size /= 2,
-            }
-            size = size.min(places.len() / 2);
-        }
-    }
-
-    /// Ends each `run` sooner.
-    fn end_sooner(&mut self, effort: Effort) {
-        for index in 0..self.lines.phases().len() {
-            while let Some(phase) = self.lines.phases().get(index) {
-                if self.attempt(self.lines.with_sooner_end(phase), effort, u64::MAX).is_none() {
-                    break;
+                let chosen = Vec::from_iter(beliefs.accepted.union(&group).map(|at| &edits[*at].0));
+                let lines = edits::apply(&base.lines, &chosen);
+                if lines.all == current.lines.all {
+                    beliefs.accept(&group);
+                    continue;
                 }
+                let is_valid = self.is_valid(&lines);
+                let tries = beliefs.rejections(&group) as u64;
+                let seed = if tries == 0 { seed } else { SEEDS[SEEDS.len() - 1] + tries };
+                // A request that shows the failure is not given up for a less telling finding.
+                let has_lost_proof = lines.cited() < current.lines.cited();
+                let signature = has_lost_proof.then(|| current.record.signature.clone());
+                if let Some((attempt, lines)) = self.attempt(lines, seed) {
+                    attempts.push((Attempt { operations_max, signature, ..attempt }, lines));
+                    if_failing.push((beliefs.clone(), group.clone()));
+                }
+                beliefs.reject(group, if is_valid { chance } else { 1.0 });
+            }
+            if attempts.is_empty() {
+                break;
+            }
+            if let Some((index, version)) = self.first(attempts) {
+                let (earlier, group) = if_failing.swap_remove(index);
+                beliefs = earlier;
+                beliefs.accept(&group);
+                seed = version.record.seed;
+                current = version;
+                self.judge.now_has(current.lines.all.len() + 1);
             }
         }
+        let applied = beliefs.accepted.iter().map(|index| edits[*index].clone());
+        (self.sampled(current), applied.collect())
     }
 
-    /// Shortens the gaps between actions.
-    fn shorten_pauses(&mut self) {
-        for index in 0..self.lines.phases().len() {
-            let Some(phase) = self.lines.phases().get(index).cloned() else { return };
-            for pause in phase.pauses() {
-                let Some(phase) = self.lines.phases().get(index).cloned() else { return };
-                self.attempt(self.lines.with_shorter_pause(&phase, pause), Effort::Least, u64::MAX);
+    fn is_valid(&self, lines: &Lines) -> bool {
+        lines.keeps_pins_of(&self.original) && lines.script(0).is_some()
+    }
+
+    /// An attempt with its lines; `None` if they are invalid, or have passed with this seed.
+    fn attempt(&self, lines: Lines, seed: u64) -> Option<(Attempt, Lines)> {
+        let is_new = !self.passed.contains(&(digest(&lines.text()), seed));
+        (is_new && lines.keeps_pins_of(&self.original)).then_some(())?;
+        Some((
+            Attempt {
+                script: lines.script(seed)?,
+                seed,
+                operations_max: u64::MAX,
+                signature: None,
+            },
+            lines,
+        ))
+    }
+
+    /// The first attempt that reproduces the failure, with its index.
+    fn first(&mut self, attempts: Vec<(Attempt, Lines)>) -> Option<(usize, Version)> {
+        let (attempts, mut lines): (Vec<Attempt>, Vec<Lines>) = attempts.into_iter().unzip();
+        let found = self.judge.failing(&attempts, false).into_iter().next();
+        let passed = attempts.iter().zip(&lines).take(found.as_ref().map_or(usize::MAX, |it| it.0));
+        self.passed.extend(passed.map(|(attempt, lines)| (digest(&lines.text()), attempt.seed)));
+        let (index, record) = found?;
+        Some((index, Version { lines: lines.swap_remove(index), record, fails: Vec::new() }))
+    }
+
+    /// A version that was run with other seeds. If the first three agree, they are enough.
+    fn sampled(&mut self, mut version: Version) -> Version {
+        if version.fails.is_empty() {
+            version.fails = self.run_with(&version.lines, &SEEDS[..3]).0;
+            if version.fails.contains(&true) && version.fails.contains(&false) {
+                version.fails.extend(self.run_with(&version.lines, &SEEDS[3..]).0);
             }
         }
+        version
     }
 
-    /// Makes numbers smaller, each as far as it goes.
-    fn lessen(&mut self) {
-        for number in self.lines.numbers() {
-            while self.attempt(self.lines.with_smaller(number), Effort::Least, u64::MAX).is_some() {
-            }
-        }
+    /// Whether the lines fail with each of these seeds, and the record of the first that does.
+    fn run_with(&mut self, lines: &Lines, seeds: &[u64]) -> (Vec<bool>, Option<RunRecord>) {
+        let attempts = seeds.iter().filter_map(|seed| self.attempt(lines.clone(), *seed));
+        let attempts = Vec::from_iter(attempts.map(|(attempt, _)| attempt));
+        let failing = self.judge.failing(&attempts, true);
+        let fails = seeds.iter().map(|seed| failing.iter().any(|it| attempts[it.0].seed == *seed));
+        (fails.collect(), failing.into_iter().next().map(|(_, record)| record))
     }
-
-    /// Replaces workloads with the requests that they issued, if there are few, so that these can
-    /// be shrunk too. Keeps the result unless it is longer than both the original and `SHORT`.
-    fn write_out(&mut self) {
-        let workloads = self.lines.beginning("workload");
-        let phases = self.lines.phases();
-        if workloads.is_empty() {
-            return;
-        }
-        let Some(phase) = phases.first() else { return };
-        let Some(script) = self.lines.before_run().script(self.seed) else { return };
-        let attempt = Attempt { script, seed: self.seed, operations_max: u64::MAX };
-        let began = Time(self.judge.run(&attempt).simulated_ns);
-        let requested = requests::statements(&self.record, began, phase.lasts());
-        if requested.len() > REQUESTS_MAX {
-            return;
-        }
-        let lines = self.lines.clone();
-        let seed = self.seed;
-        let record = self.record.clone();
-        let written = self.lines.without_lines(&workloads).with_before("run", &requested);
-        if self.attempt([written], Effort::Full, u64::MAX).is_none() {
-            return;
-        }
-        self.reduce();
-        if self.lines.len() > lines.len().max(SHORT) {
-            (self.lines, self.seed, self.record) = (lines, seed, record);
-        }
-    }
-
-    /// Rounds random times to readable values.
-    fn round(&mut self) {
-        for position in self.lines.uneven() {
-            self.attempt(self.lines.with_rounder(position), Effort::Some, u64::MAX);
-        }
-    }
-}
-
-/// The lines of source at which threads stalled before a run's finding, the last to end first.
-fn latest_places(record: &RunRecord) -> Vec<String> {
-    let found = record.primary().map_or(Time::NEVER, |it| it.at);
-    let mut seen = BTreeSet::new();
-    let mut stalls = Vec::from_iter(record.evidence.stalls.iter().filter(|it| it.at <= found));
-    stalls.sort_by_key(|it| it.until);
-    stalls
-        .into_iter()
-        .rev()
-        .filter(|it| seen.insert(&it.place))
-        .map(|it| it.place.clone())
-        .collect()
-}
-
-/// One attempt per seed; none if the lines are not a valid script.
-fn with_seeds(lines: &Lines, seeds: &[u64], operations_max: u64) -> Vec<Attempt> {
-    let Some(script) = seeds.first().and_then(|seed| lines.script(*seed)) else {
-        return Vec::new();
-    };
-    let with = |seed: &u64| Attempt { script: script.clone(), seed: *seed, operations_max };
-    seeds.iter().map(with).collect()
 }

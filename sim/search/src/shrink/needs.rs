@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_harness::run::{faults_of, stopped_at};
+use detsim_harness::run::{faults_of, is_unshrinkable, stopped_at};
 use detsim_language::Vocabulary;
 use detsim_language::ast::{Action, Statement, Target};
 use detsim_record::RunRecord;
@@ -35,7 +35,13 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     let mut parts = vec![counted(record.history.members.len() - apps, "members")];
     parts.extend((apps > 0).then(|| counted(apps, "applications")));
     parts.extend(faults);
-    parts.push(counted(record.operations, "operations"));
+    let count = |is_it: fn(&Statement) -> bool| plan.statements().filter(|it| is_it(it.1)).count();
+    let requests =
+        count(|it| matches!(it, Statement::Operation(_) | Statement::At(_, Action::Ask(_))));
+    let workloads = count(|it| matches!(it, Statement::Workload(_)));
+    // How many requests of a workload matter was not tested.
+    parts.extend((workloads > 0).then(|| counted(workloads, "workloads")));
+    parts.extend((requests > 0).then(|| counted(requests, "operations")));
     parts.join(", ")
 }
 
@@ -43,7 +49,14 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
 fn faults(statement: &Statement) -> Vec<(String, Vec<Target>)> {
     let fault = |noun: &str, targets: &[Target]| vec![(noun.to_owned(), targets.to_vec())];
     match statement {
-        Statement::Do(action) | Statement::At(_, action) => faults_of(action),
+        Statement::Do(action) | Statement::At(_, action) => {
+            let mut action = action.clone();
+            if let Action::Start(start) | Action::Restart(start) = &mut action {
+                // Shrinking never tries to do without these.
+                start.flags.retain(|flag| !is_unshrinkable(flag.to_string().trim_start()));
+            }
+            faults_of(&action)
+        }
         Statement::Operation(operation) => faults_of(&Action::Ask(Box::new(operation.clone()))),
         Statement::Restore(restore) => fault("snapshot restore", &restore.targets),
         Statement::DefragmentOffline { targets, .. } => fault("offline defragmentation", targets),

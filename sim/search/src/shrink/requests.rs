@@ -1,77 +1,237 @@
-//! Converts a run's client requests to script statements.
+//! Writes the operations of a history as the requests of a script.
+//!
+//! A request must keep its meaning when others are left out. So a transaction becomes the branch
+//! that it took, and a revision is named after the write that created it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_language::ast::Action;
-use detsim_language::ast::{Compare, Extent, Operation, Request, SORTS, Statement, Target};
+use detsim_language::ast::{self, Answer, Extent, Request, Revision, SORTS, Target, WatchEnd};
 use detsim_language::value::{Settings, Value, word_for};
 use detsim_record::{
-    Blob, Call, DeleteRange, Operator, PerMember, Put, Range, RunRecord, SortOrder,
-    Target as Compared, Time, TxnOp,
+    Blob, Body, Call, History, OpId, Operation, Outcome, PerMember, Range, SortOrder, Txn, TxnOp,
+    TxnOpReply, TxnReply, Watch,
 };
 
-/// The operations invoked during a `run`, as `at` statements with the original order and timing.
-/// Requests that a script cannot express are omitted.
-pub fn statements(record: &RunRecord, began: Time, lasts: Duration) -> Vec<Statement> {
-    let history = &record.history;
-    let during = history
-        .operations
-        .iter()
-        .filter(|it| it.invoked >= began && it.invoked < began.after(lasts));
-    let written = during.filter_map(|operation| {
-        // A script has one login for all.
-        operation.login.is_none().then_some(())?;
-        let via = &history.members.at(operation.member)?.0;
-        let requested = Operation {
-            request: request(&operation.call)?,
-            via: Some(Target::Name(via.clone())),
-            timeout: None,
-            name: None,
-            expect: Vec::new(),
-        };
-        let at = Duration::from_nanos(operation.invoked.0 - began.0);
-        Some(Statement::At(at, Action::Ask(Box::new(requested))))
-    });
-    written.collect()
+/// A value of more bytes than this is written as its beginning and its size.
+const VALUE_MAX: usize = 32;
+/// A request that took longer than this gets a timeout of its own.
+const SLOW: Duration = Duration::from_millis(250);
+
+/// Whether a script's request is one that [`Writer`] writes anew from the history.
+pub fn is_rewritten(request: &Request) -> bool {
+    use Request::*;
+    matches!(request, Put { .. } | Get { .. } | Delete { .. } | Txn { .. } | Compact { .. })
+        || matches!(request, Watch { .. } | WatchEvents { .. } | WatchCancel { .. })
+        || matches!(request, LeaseGrant { .. } | LeaseRevoke { .. } | LeaseKeepAlive { .. })
+        || matches!(request, LeaseTimeToLive { .. } | LeaseList | Hash { .. } | HashDatabase)
+        || matches!(request, MemberList { .. } | AlarmList | Status | Concurrency(_))
 }
 
-fn request(call: &Call) -> Option<Request> {
-    Some(match call {
-        Call::Range(range) => get(range)?,
-        Call::Put(put) => self::put(put)?,
-        Call::DeleteRange(delete) => self::delete(delete)?,
-        Call::Txn(txn) => {
-            let compare = txn.compare.iter().map(compare).collect::<Option<Vec<Compare>>>()?;
-            let branch = |all: &[TxnOp]| all.iter().map(within).collect::<Option<Vec<Request>>>();
-            Request::Txn { compare, success: branch(&txn.success)?, failure: branch(&txn.failure)? }
+/// What an operation has done with keys. A transaction without a response has two alternatives.
+pub fn branches(operation: &Operation) -> Vec<Vec<TxnOp>> {
+    match (&operation.call, operation.body()) {
+        (Call::Range(range), _) => vec![vec![TxnOp::Range(range.clone())]],
+        (Call::Put(put), _) => vec![vec![TxnOp::Put(put.clone())]],
+        (Call::DeleteRange(delete), _) => vec![vec![TxnOp::DeleteRange(delete.clone())]],
+        (Call::Txn(txn), Some(Body::Txn(reply))) => vec![taken(txn, reply)],
+        (Call::Txn(txn), _) => {
+            let both = [true, false].map(|succeeded| TxnReply { succeeded, responses: Vec::new() });
+            let possible = both.iter().filter(|it| it.succeeded || !txn.compare.is_empty());
+            possible.map(|reply| taken(txn, reply)).collect()
         }
-        Call::Compact { revision, physical } => {
-            Request::Compact { revision: Some((*revision).into()), physical: *physical }
-        }
-        Call::LeaseGrant { id, ttl_s } if *id != 0 => {
-            Request::LeaseGrant { id: *id, ttl_s: *ttl_s }
-        }
-        Call::LeaseRevoke { id } => Request::LeaseRevoke { id: *id },
-        Call::LeaseKeepAlive { id } => Request::LeaseKeepAlive { id: *id },
-        Call::LeaseTimeToLive { id, keys } => Request::LeaseTimeToLive { id: *id, keys: *keys },
-        Call::LeaseLeases => Request::LeaseList,
-        _ => return None,
-    })
-}
-
-fn within(operation: &TxnOp) -> Option<Request> {
-    match operation {
-        TxnOp::Range(range) => get(range),
-        TxnOp::Put(put) => self::put(put),
-        TxnOp::DeleteRange(delete) => self::delete(delete),
-        TxnOp::Txn(_) => None,
+        _ => Vec::new(),
     }
 }
 
-fn get(range: &Range) -> Option<Request> {
-    // Scripts cannot express streamed ranges.
-    (!range.streamed).then_some(())?;
-    let mut how = Vec::new();
+/// The requests that a transaction has executed, including those of nested transactions.
+fn taken(txn: &Txn, reply: &TxnReply) -> Vec<TxnOp> {
+    let branch = if reply.succeeded { &txn.success } else { &txn.failure };
+    let executed = branch.iter().enumerate().flat_map(|(index, request)| {
+        match (request, reply.responses.get(index)) {
+            (TxnOp::Txn(nested), Some(TxnOpReply::Txn(reply))) => taken(nested, reply),
+            (TxnOp::Txn(nested), _) => {
+                taken(nested, &TxnReply { succeeded: true, responses: vec![] })
+            }
+            (plain, _) => vec![plain.clone()],
+        }
+    });
+    executed.collect()
+}
+
+/// Writes the operations of one history.
+pub struct Writer<'a> {
+    history: &'a History,
+    /// The write that created each revision.
+    creators: BTreeMap<i64, &'a Operation>,
+    /// The operations that granted and revoked each lease.
+    leases: BTreeMap<i64, Vec<OpId>>,
+    /// The operations to which those that were written refer. The caller takes them from here.
+    pub referred: BTreeSet<OpId>,
+}
+
+impl<'a> Writer<'a> {
+    pub fn new(history: &'a History) -> Writer<'a> {
+        let mut creators: BTreeMap<i64, &Operation> = BTreeMap::new();
+        let mut leases: BTreeMap<i64, Vec<OpId>> = BTreeMap::new();
+        for operation in &history.operations {
+            let Some(reply) = operation.reply() else { continue };
+            match (&operation.call, &reply.body) {
+                (_, Body::LeaseGrant { id, .. }) | (Call::LeaseRevoke { id }, _) => {
+                    leases.entry(*id).or_default().push(operation.id);
+                }
+                _ => {}
+            }
+            if is_write(operation) {
+                // A later write with the same revision has changed nothing.
+                let creator = creators.entry(reply.header.revision).or_insert(operation);
+                *creator = std::cmp::min_by_key(*creator, operation, |write| write.completed);
+            }
+        }
+        Writer { history, creators, leases, referred: BTreeSet::new() }
+    }
+
+    /// The requests for an operation, which accept any response. There are none if a script cannot
+    /// express it.
+    pub fn write(&mut self, operation: &Operation) -> Vec<ast::Operation> {
+        let mut requests = Vec::from_iter(self.without_keys(operation));
+        for branch in branches(operation) {
+            let mut success =
+                Vec::from_iter(branch.iter().filter_map(|it| self.on_keys(it, operation)));
+            if success.len() > 1 {
+                success = vec![Request::Txn { compare: Vec::new(), success, failure: Vec::new() }];
+            }
+            requests.extend(success);
+        }
+        let via = self.history.members.at(operation.member).map(|it| Target::Name(it.0.clone()));
+        let took = operation.completed.min(self.history.ended).since(operation.invoked);
+        let took = Duration::from_millis(took.as_millis() as u64 + 1);
+        let timeout = match operation.outcome {
+            _ if matches!(operation.call, Call::Watch(_)) => None,
+            Some(Outcome::Unknown(_)) => Some(took),
+            // Its client may have had more patience than the script's.
+            _ => (took > SLOW).then(|| 2 * took),
+        };
+        let name = is_write(operation).then(|| format!("write{}", operation.id.0));
+        let with_settings = |request| {
+            let expect = vec![Answer::Any];
+            ast::Operation { request, via: via.clone(), timeout, name: name.clone(), expect }
+        };
+        requests.into_iter().map(with_settings).collect()
+    }
+
+    /// The request for an operation that is not one of its `branches`.
+    fn without_keys(&mut self, operation: &Operation) -> Option<Request> {
+        Some(match operation.call {
+            Call::Watch(ref watch) => self.watch(watch, operation)?,
+            Call::Compact { revision, physical } => {
+                Request::Compact { revision: Some(self.revision(revision, operation)), physical }
+            }
+            Call::HashKv { revision } => {
+                Request::Hash { revision: self.revision(revision, operation) }
+            }
+            Call::LeaseGrant { id, ttl_s } => {
+                let granted = operation.renewal().map_or(id, |(granted, _)| granted);
+                Request::LeaseGrant { id: self.lease(granted), ttl_s }
+            }
+            Call::LeaseRevoke { id } => Request::LeaseRevoke { id: self.lease(id) },
+            Call::LeaseKeepAlive { id } => Request::LeaseKeepAlive { id: self.lease(id) },
+            Call::LeaseTimeToLive { id, keys } => {
+                Request::LeaseTimeToLive { id: self.lease(id), keys }
+            }
+            Call::LeaseLeases => Request::LeaseList,
+            Call::Hash => Request::HashDatabase,
+            Call::MemberList { linearizable } => {
+                Request::MemberList { serializable: !linearizable }
+            }
+            Call::AlarmList => Request::AlarmList,
+            Call::Status => Request::Status,
+            Call::Concurrency(ref call) => {
+                self.lease(call.contender().map_or(0, |contender| contender.lease));
+                Request::Concurrency((**call).clone())
+            }
+            _ => return None,
+        })
+    }
+
+    fn on_keys(&mut self, request: &TxnOp, operation: &Operation) -> Option<Request> {
+        Some(match request {
+            TxnOp::Range(range) => {
+                let (key, extent) = keys(&range.key, &range.range_end)?;
+                let revision = self.revision(range.revision, operation);
+                Request::Get { key, extent, revision, how: options(range) }
+            }
+            TxnOp::Put(put) => {
+                let whole = if put.ignore_value { "same".to_owned() } else { text(&put.value)? };
+                let size = if whole.len() > VALUE_MAX { whole.len() as u64 } else { 0 };
+                let value = String::from_iter(whole.chars().take(VALUE_MAX));
+                // Workloads pad their values with dots.
+                let value = value.trim_end_matches('.').to_owned();
+                let key = text(&put.key)?;
+                Request::Put {
+                    key,
+                    value,
+                    size,
+                    lease: self.lease(put.lease),
+                    prev_kv: put.prev_kv,
+                }
+            }
+            TxnOp::DeleteRange(delete) => {
+                let (key, extent) = keys(&delete.key, &delete.range_end)?;
+                Request::Delete { key, extent, prev_kv: delete.prev_kv }
+            }
+            TxnOp::Txn(_) => unreachable!("`branches` has replaced it"),
+        })
+    }
+
+    /// A watch that stays open to the end of the script.
+    fn watch(&mut self, watch: &Watch, operation: &Operation) -> Option<Request> {
+        let (key, extent) = keys(&watch.key, &watch.range_end)?;
+        let Watch { start_revision, request_progress_ms, stream, prev_kv, .. } = *watch;
+        Some(Request::Watch {
+            key,
+            extent,
+            revision: (start_revision != 0).then(|| self.revision(start_revision, operation)),
+            prev_kv,
+            progress: (request_progress_ms > 0).then(|| Duration::from_millis(request_progress_ms)),
+            stream: (stream != 0).then(|| format!("s{stream}")),
+            end: WatchEnd::Named(format!("watch{}", operation.id.0)),
+        })
+    }
+
+    /// Names a revision after the last write up to it that had been answered before an operation.
+    /// What the operation gets there also depends on the last compaction.
+    fn revision(&mut self, number: i64, operation: &Operation) -> Revision {
+        let mut writes = self.creators.range(..=number).rev().map(|(_, write)| write);
+        let Some(write) = writes.find(|write| write.precedes(operation)) else {
+            return number.into();
+        };
+        let earlier = self.history.operations[..operation.id.0 as usize].iter();
+        let answered = earlier.filter(|it| it.reply().is_some() && it.precedes(operation));
+        let is_compaction = |request: &Operation| matches!(request.call, Call::Compact { .. });
+        let compaction =
+            answered.clone().rfind(|it| is_compaction(it) && !is_compaction(operation));
+        self.referred.extend(compaction.into_iter().chain([*write]).map(|it| it.id));
+        let newest = answered.filter_map(|it| Some(it.reply()?.header.revision)).max();
+        let ahead = number - newest.unwrap_or(number).min(number);
+        Revision { after: Some(format!("write{}", write.id.0)), offset: ahead }
+    }
+
+    /// Notes that a request refers to a lease, and returns its ID.
+    fn lease(&mut self, id: i64) -> i64 {
+        self.referred.extend(self.leases.get(&id).into_iter().flatten());
+        id
+    }
+}
+
+/// Whether an operation has put or deleted keys, and was answered.
+fn is_write(operation: &Operation) -> bool {
+    let mut requests = branches(operation).into_iter().flatten();
+    operation.reply().is_some() && requests.any(|request| !matches!(request, TxnOp::Range(_)))
+}
+
+/// The options of a range, apart from its revision.
+fn options(range: &Range) -> Settings {
     let numbers = [
         ("limit", range.limit),
         ("min-mod", range.min_mod_revision),
@@ -79,15 +239,6 @@ fn get(range: &Range) -> Option<Request> {
         ("min-create", range.min_create_revision),
         ("max-create", range.max_create_revision),
     ];
-    for (name, number) in numbers {
-        if number != 0 {
-            how.push((name.to_owned(), Value::Integer(number)));
-        }
-    }
-    if range.sort_order != SortOrder::None {
-        let by = word_for(&SORTS, &range.sort_target).to_owned();
-        how.push(("sort".to_owned(), Value::Words(vec![by])));
-    }
     let switches = [
         ("descending", range.sort_order == SortOrder::Descend),
         ("serializable", range.serializable),
@@ -95,45 +246,13 @@ fn get(range: &Range) -> Option<Request> {
         ("streamed", range.streamed),
         ("count-only", range.count_only),
     ];
-    let on = switches.into_iter().filter(|(_, is_on)| *is_on);
-    how.extend(on.map(|(name, _)| (name.to_owned(), Value::Switch)));
-    let (key, extent) = keys(&range.key, &range.range_end)?;
-    Some(Request::Get { key, extent, revision: range.revision.into(), how: Settings(how) })
-}
-
-fn put(put: &Put) -> Option<Request> {
-    let value = text(&put.value)?;
-    let is_given = !put.ignore_value && !put.ignore_lease;
-    is_given.then_some(())?;
-    let key = text(&put.key)?;
-    let lease = put.lease;
-    let prev_kv = put.prev_kv;
-    Some(Request::Put { key, value, size: 0, lease, prev_kv })
-}
-
-fn delete(delete: &DeleteRange) -> Option<Request> {
-    let (key, extent) = keys(&delete.key, &delete.range_end)?;
-    Some(Request::Delete { key, extent, prev_kv: delete.prev_kv })
-}
-
-fn compare(compare: &detsim_record::Compare) -> Option<Compare> {
-    let (field, operand) = match &compare.target {
-        Compared::Value(value) => ("value", text(value)?),
-        Compared::Version(number) => ("version", number.to_string()),
-        Compared::Create(number) => ("create", number.to_string()),
-        Compared::Mod(number) => ("mod", number.to_string()),
-        Compared::Lease(number) => ("lease", number.to_string()),
-    };
-    let operator = match compare.operator {
-        Operator::Equal => "=",
-        Operator::NotEqual => "!=",
-        Operator::Less => "<",
-        Operator::Greater => ">",
-    };
-    compare.range_end.is_empty().then_some(())?;
-    let field = field.to_owned();
-    let operator = operator.to_owned();
-    Some(Compare { field, key: text(&compare.key)?, operator, operand })
+    let given = numbers.into_iter().filter(|(_, number)| *number != 0);
+    let mut options = Vec::from_iter(given.map(|(name, number)| (name, Value::Integer(number))));
+    options.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|it| (it.0, Value::Switch)));
+    if range.sort_order != SortOrder::None {
+        options.push(("sort", Value::Words(vec![word_for(&SORTS, &range.sort_target).to_owned()])));
+    }
+    Settings(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 fn keys(key: &Blob, end: &Blob) -> Option<(String, Extent)> {

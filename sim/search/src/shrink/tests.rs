@@ -1,13 +1,19 @@
 //! Tests of shrinking, with a fake judge that looks for required words, and of what keeps a cause.
 
 use detsim_harness::run::VOCABULARY;
-use detsim_record::{Evidence, ThreadStall};
+use detsim_record::{Evidence, ThreadStall, Time};
 
+use super::edits::Edit;
 use super::*;
 
 /// A script fails if it contains all `needed` words, or one of their alternatives: `a|b`.
+#[derive(Default)]
 struct Words {
     needed: &'static [&'static str],
+    /// Without this word, it fails only with the original seed.
+    for_other_seeds: &'static str,
+    /// If this is not 0, it passes by chance in one of so many runs.
+    passes_one_in: u64,
     runs: u64,
 }
 
@@ -16,6 +22,8 @@ impl Words {
         self.runs += 1;
         let text = attempt.script.to_string();
         self.needed.iter().all(|word| word.split('|').any(|it| text.contains(it)))
+            && (attempt.seed == 7 || text.contains(self.for_other_seeds))
+            && digest(&(&text, attempt.seed)).checked_rem(self.passes_one_in) != Some(0)
     }
 }
 
@@ -24,20 +32,21 @@ impl Judge for Words {
         true
     }
 
-    fn run(&mut self, _: &Attempt) -> RunRecord {
-        record()
-    }
-
-    fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)> {
-        let at = attempts.iter().position(|attempt| self.fails(attempt))?;
-        Some((at, RunRecord { seed: attempts[at].seed, ..record() }))
-    }
-
-    fn count(&mut self, attempts: &[Attempt]) -> Option<u64> {
-        Some(attempts.iter().filter(|attempt| self.fails(attempt)).count() as u64)
+    fn failing(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+        let failing = attempts.iter().enumerate().filter(|(_, attempt)| self.fails(attempt));
+        let failing = failing.take(if wants_all { usize::MAX } else { 1 });
+        failing.map(|(at, attempt)| (at, RunRecord { seed: attempt.seed, ..record() })).collect()
     }
 
     fn now_has(&mut self, _: usize) {}
+}
+
+fn needing(needed: &'static [&'static str]) -> Words {
+    Words { needed, ..Words::default() }
+}
+
+fn shrunk(text: &str, judge: &mut Words) -> Shrunk {
+    shrink(&parse("it", text, VOCABULARY).expect("it is legal"), VOCABULARY, record(), judge)
 }
 
 fn record() -> RunRecord {
@@ -61,19 +70,69 @@ fn everything_a_failure_does_not_need_is_removed() {
                 workload register clients=8 rate=200/s keys=4\n\
                 at 1.234567s kill n5\nat 3s cut n1 | n2 n3 n4 n5\nat 4.5s start n5\n\
                 at 8s heal n1 | n2 n3 n4 n5\nat 9s pause n2\nrun 60s\nheal\nconverge\ncheck all\n";
-    let script = parse("it", text, VOCABULARY).expect("it is legal");
-    let mut judge = Words {
-        needed: &["start all", "pre-vote=false", "workload register", "cut n1", "run", "check"],
-        runs: 0,
-    };
-    let shrunk = shrink(&script, VOCABULARY, record(), &mut judge);
+    let judge = &mut needing(&[
+        "start all",
+        "pre-vote=false",
+        "workload register",
+        "cut n1",
+        "run",
+        "check",
+    ]);
+    let shrunk = shrunk(text, judge);
     assert_eq!(
         shrunk.script.to_string(),
-        "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\nat 0s cut n1 | n2\n\
-         run 1ns\ncheck all\n"
+        "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\nat 10ms cut n1 | n2\n\
+         run 20ms\ncheck all\n"
     );
     assert_eq!(shrunk.often, Some(8));
-    assert!(judge.runs < 400, "{} runs", judge.runs);
+    assert!(shrunk.is_minimal && judge.runs < 100, "{} runs", judge.runs);
+}
+
+/// A script with 200 writes, each to a key of its own.
+fn many_writes() -> String {
+    let puts = String::from_iter((100..300).map(|key| format!("put k{key} v\n")));
+    format!("cluster n1\nstart all\n{puts}")
+}
+
+#[test]
+fn a_race_that_passes_by_chance_is_shrunk_as_far_as_any_other_failure() {
+    for passes_one_in in [0, 3] {
+        let judge = &mut Words { passes_one_in, ..needing(&["k117", "k203", "k260"]) };
+        let text = shrunk(&many_writes(), judge).script.to_string();
+        assert_eq!(text.matches("put ").count(), 3, "{text}");
+        assert!(judge.runs < 70 * (1 + passes_one_in), "{} runs", judge.runs);
+    }
+}
+
+#[test]
+fn a_line_stays_if_other_seeds_need_it() {
+    let judge = &mut Words { for_other_seeds: "k150", ..needing(&["start all", "k260"]) };
+    let shrunk = shrunk(&many_writes(), judge);
+    assert!(shrunk.script.to_string().ends_with("all\nput k150 v\nput k260 v\n"), "{shrunk:?}");
+    assert_eq!(shrunk.often, Some(8));
+}
+
+#[test]
+fn a_removed_line_takes_along_what_would_be_wrong_without_it() {
+    let text = "cluster n1 n2\nstart all\nput a 1 as=first\nput a 2 as=second\nkill n1 n2\n\
+                start n1\nstart n2\ncompact second\nget a rev=second+1\n";
+    let script = parse("it", text, VOCABULARY).expect("it is legal");
+    let lines = Lines::of(&script, VOCABULARY, &BTreeSet::new());
+    let without = |gone: &[usize]| {
+        let edits = Vec::from_iter(gone.iter().map(|index| Edit::Line(*index)));
+        let text = edits::apply(&lines, &Vec::from_iter(&edits)).text();
+        text.trim_start_matches("cluster n1 n2\nstart all\n").to_owned()
+    };
+    assert_eq!(without(&[3, 4]), "put a 1 as=first\ncompact first\nget a rev=first+1\n");
+    assert_eq!(without(&[2, 3, 4]), "compact 1\nget a rev=2\n");
+    assert_eq!(without(&[4, 7, 8]), "put a 1\nput a 2\n");
+}
+
+#[test]
+fn a_transaction_loses_single_requests() {
+    let text = "cluster n1\nstart all\ntxn then get a and put b 1 and get c and delete d via=n1\n";
+    let text = shrunk(text, &mut needing(&["txn", "put b 1", "get c"])).script.to_string();
+    assert!(text.ends_with("\ntxn then put b 1 and get c\n"), "{text}");
 }
 
 #[test]
@@ -97,9 +156,8 @@ fn an_unmet_expectation_keeps_the_lines_that_it_may_depend_on() {
 #[test]
 fn pinned_lines_stay_word_for_word() {
     let text = "cluster n1 n2 n3\nstart all\nput a 1\nat 2s kill n2 # pin: it matters\nrun 3s\n";
-    let script = parse("it", text, VOCABULARY).expect("it is legal");
-    let shrunk =
-        shrink(&script, VOCABULARY, record(), &mut Words { needed: &["start all"], runs: 0 });
+    let shrunk = shrunk(text, &mut needing(&["start all"]));
+    assert!(!shrunk.is_minimal, "nobody has tried the script without that line");
     let shrunk = shrunk.script.to_string();
     assert!(
         shrunk.starts_with("seed 7\ncluster n2\nstart all\nat 2s kill n2 # pin\nrun "),
@@ -111,25 +169,9 @@ fn pinned_lines_stay_word_for_word() {
 fn lists_keep_only_the_items_and_stalls_only_the_places_that_matter() {
     let text = "option go-variables=a.b=1,a.c=2,a.d=3\ncluster n1 feature-gates=A=true,B=true\n\
                 start all\nstall n1 unlocks=2 salt=7 longest=1ns\nwait 1s\n";
-    let script = parse("it", text, VOCABULARY).expect("it is legal");
     let needed = &["start all", "a.c=2", "stall n1", "salt=7|wal/wal.go:13"];
-    let shrunk = shrink(&script, VOCABULARY, record(), &mut Words { needed, runs: 0 });
+    let shrunk = shrunk(text, &mut needing(needed));
     let text = shrunk.script.to_string().replace('"', "");
     assert!(text.contains("go-variables=a.c=2\ncluster n1\n"), "{text}");
     assert!(text.contains("stall n1 places=wal/wal.go:13 longest"), "{text}");
-}
-
-#[test]
-fn a_generated_scenario_can_lose_each_of_its_parts_at_once() {
-    let text = "cluster n1 pre-vote=false\nstart n1\nexpect n1 ready\nstop n1\nstart n1\nconverge\n\
-                workload register\nat 1s hash\nat 2s defragment\nat 3s hash\nrun 5s\ncheck all\n";
-    let script = parse("it", text, VOCABULARY).expect("it is legal");
-    let candidates = Lines::of(&script, VOCABULARY, &BTreeSet::new()).without_parts();
-    let parts = ["stop", "workload", "hash", "defragment", "pre-vote"];
-    for gone in parts {
-        let lacks_only_it = |candidate: &Lines| {
-            parts.iter().all(|part| candidate.text().contains(part) == (*part != gone))
-        };
-        assert!(candidates.iter().any(lacks_only_it), "{gone}");
-    }
 }

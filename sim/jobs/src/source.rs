@@ -1,0 +1,75 @@
+//! Finds the one run that a user names, in a scenario, a bundle or the files of a report.
+
+use std::path::Path;
+
+use detsim::Json;
+use detsim_campaign::bundle::Bundle;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::{is_bundle, shown};
+use detsim_campaign::{Context, Named, Usage};
+use detsim_record::RunRecord;
+
+/// Names one run.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
+    pub name: String,
+    /// The seed, if the file does not name it.
+    pub seed: Option<u64>,
+    /// Whether the programs of a bundle may run without the monitor's confirmation.
+    pub is_trusted: bool,
+}
+
+/// The run that the source names, and its earlier record if there is one.
+pub(crate) fn find(
+    context: &Context,
+    source: &Source,
+) -> Result<(Named, Option<RunRecord>), Usage> {
+    let path = Path::new(&source.name);
+    if is_bundle(path) {
+        let bundle = Bundle::read(path, context.registry)?;
+        confirm(context, source, &bundle.programs())?;
+        let folder = Folder::open(None, "replay")?;
+        let plan = shown(&folder.path().join(Bundle::PLAN));
+        context.monitor.note(&format!("the bundle's plan is {plan}"));
+        let named = bundle.unpack(&folder, context)?;
+        context.warn(&named.choice);
+        return Ok((Named { seed: source.seed.or(named.seed), ..named }, Some(bundle.record)));
+    }
+    let named = Named::find(&source.name, source.seed, context)?;
+    if is_record(path) {
+        return Ok((named, Some(read_record(path)?)));
+    }
+    // A report keeps a record beside its plan and its page. An edited plan is another run.
+    let beside = read_record(&path.with_extension("json")).ok();
+    let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
+    let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
+    Ok((named, beside))
+}
+
+pub(crate) fn is_record(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "json") && path.is_file()
+}
+
+pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
+    let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
+    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+    RunRecord::from_json(&text)
+        .map_err(|error| fail(format!("cannot be read as a run record: {error}")))
+}
+
+/// Lists the programs of a bundle, and asks whether they may run, unless it is trusted.
+fn confirm(context: &Context, source: &Source, programs: &[String]) -> Result<(), Usage> {
+    if programs.is_empty() {
+        return Ok(());
+    }
+    let monitor = context.monitor;
+    monitor.note(&format!("{} runs these programs, with your permissions:", source.name));
+    for program in programs {
+        monitor.note(&format!("  {}", program.replace(char::is_control, "?")));
+    }
+    if !source.is_trusted && !monitor.confirm("Run them?") {
+        return Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned()));
+    }
+    Ok(())
+}

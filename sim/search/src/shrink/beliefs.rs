@@ -1,0 +1,95 @@
+//! Decides which edits of a script to try together, by probabilistic delta debugging (Wang et al.,
+//! ESEC/FSE 2021).
+//!
+//! Each edit has a risk: the probability that the failure needs what the edit takes away. The next
+//! group is the one with the greatest expected gain. If its run passes, the risks of its edits rise
+//! by Bayes' rule. A race can pass by chance, so such a run proves less, and its edits are tried
+//! again.
+
+use std::collections::BTreeSet;
+
+/// An edit is given up at this risk, once it has been tried without any other doubtful one.
+const CERTAIN: f64 = 0.8;
+
+/// What is assumed of an edit before any run.
+#[derive(Clone, Copy, Debug)]
+pub struct Prior {
+    /// The probability that it loses the failure, above 0.
+    pub risk: f64,
+    /// What it is worth. Removing a line is worth 1.
+    pub gain: f64,
+}
+
+/// What the runs so far say about some edits, which are known by their indices.
+#[derive(Clone, Debug)]
+pub struct Beliefs {
+    priors: Vec<Prior>,
+    /// The edits that have kept the failure.
+    pub accepted: BTreeSet<usize>,
+    /// The groups whose runs have passed, without the edits that were accepted since. Each has the
+    /// probability with which its run would have failed if all its edits were harmless.
+    passed: Vec<(BTreeSet<usize>, f64)>,
+}
+
+impl Beliefs {
+    pub fn new(priors: Vec<Prior>) -> Beliefs {
+        Beliefs { priors, accepted: BTreeSet::new(), passed: Vec::new() }
+    }
+
+    /// Notes that the script still fails after these edits.
+    pub fn accept(&mut self, group: &BTreeSet<usize>) {
+        self.accepted.extend(group);
+        for (suspects, _) in &mut self.passed {
+            suspects.retain(|edit| !group.contains(edit));
+        }
+    }
+
+    /// Notes that a run with these edits has passed.
+    pub fn reject(&mut self, group: BTreeSet<usize>, chance_to_fail: f64) {
+        self.passed.push((group, chance_to_fail));
+    }
+
+    /// How many runs have passed with just these doubtful edits.
+    pub fn rejections(&self, group: &BTreeSet<usize>) -> usize {
+        self.passed.iter().filter(|(suspects, _)| suspects == group).count()
+    }
+
+    /// The risk of each edit. Small groups are weighed first, because an edit that is known to lose
+    /// the failure explains why a larger group has passed.
+    fn risks(&self) -> Vec<f64> {
+        let mut risks = Vec::from_iter(self.priors.iter().map(|prior| prior.risk));
+        let mut passed = Vec::from_iter(&self.passed);
+        passed.sort_by_key(|(suspects, _)| suspects.len());
+        for (suspects, chance_to_fail) in passed {
+            let harmless: f64 = suspects.iter().map(|edit| 1.0 - risks[*edit]).product();
+            for edit in suspects {
+                risks[*edit] = (risks[*edit] / (1.0 - chance_to_fail * harmless)).min(1.0);
+            }
+        }
+        risks
+    }
+
+    /// The edits to try next; `None` if each is accepted or given up.
+    pub fn next(&self) -> Option<BTreeSet<usize>> {
+        let risks = self.risks();
+        let is_open = |edit: &usize| {
+            !self.accepted.contains(edit)
+                && (risks[*edit] < CERTAIN || self.rejections(&BTreeSet::from([*edit])) == 0)
+        };
+        // Among equals, later lines come first, because earlier ones cannot depend on them.
+        let mut open = Vec::from_iter((0..risks.len()).rev().filter(is_open));
+        let price = |edit: &usize| risks[*edit] / self.priors[*edit].gain;
+        open.sort_by(|one, other| price(one).total_cmp(&price(other)));
+        let mut group = BTreeSet::new();
+        let mut gain = 0.0;
+        for edit in open {
+            let more = gain + self.priors[edit].gain;
+            if more * (1.0 - risks[edit]) < gain {
+                break;
+            }
+            gain = more;
+            group.insert(edit);
+        }
+        (!group.is_empty()).then_some(group)
+    }
+}

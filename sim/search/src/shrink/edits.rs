@@ -1,0 +1,346 @@
+//! The ways in which a script can become smaller. Any set of a script's edits can be applied
+//! together, because each refers to the script as it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use detsim_harness::run::is_unshrinkable;
+use detsim_language::parse;
+use detsim_language::value::{Value, ValueType};
+
+use super::beliefs::Prior;
+use super::lines::{Line, Lines, Role};
+
+/// Settings that are never shrunk. They define the guarantees checked, the programs under test, or
+/// the revision at which a restored cluster continues. Without one of them a run could
+/// fail in the same way for another reason: a restore without its bump takes revisions back.
+/// Each kind of fault may add settings of its own.
+const KEPT: [&str; 11] = [
+    NO_COMPACTIONS,
+    "cmd=",
+    "files=",
+    "restart=",
+    "cpus=",
+    "except=",
+    "warn=",
+    "planted=",
+    "reproduce=",
+    "bump-revision=",
+    "mark-compacted",
+];
+
+/// Settings that are kept unless the failure is a violation of safety, which has no deadline.
+const DEADLINES: [&str; 3] = ["recovery=", "within=", "client-timeout="];
+
+/// Without this word, a workload would compact again.
+const NO_COMPACTIONS: &str = "compactions=0%";
+
+/// Settings whose values are lists of independent items.
+const LISTS: [&str; 3] = ["go-variables=", "feature-gates=", "places="];
+
+/// Settings of requests and stalls that say nothing simpler with a smaller number.
+const NO_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="];
+
+/// The flags on which the times of all faults and requests rely.
+const TIMING: [&str; 2] = ["heartbeat-interval=", "election-timeout="];
+
+/// The keywords of the lines that most failures need.
+const FRAME: [&str; 7] = ["cluster", "option", "app", "expect", "workload", "run", "check"];
+
+/// The keywords of the lines whose settings hold for the whole run.
+const SETUP: [&str; 3] = ["option", "cluster", "member"];
+
+/// The keywords that take a member out of service, and those that bring it back.
+const OPPOSITES: [(&[&str], &[&str]); 2] =
+    [(&["kill", "stop", "power-loss"], &["start"]), (&["pause"], &["resume"])];
+
+/// A gap that does not matter becomes this long, which keeps requests in their order.
+const GAP_MIN: Duration = Duration::from_millis(10);
+
+/// One way to make a script smaller. Lines and words are given by their indices.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Edit {
+    /// Removes a line.
+    Line(usize),
+    /// Removes some words of a line.
+    Words(usize, Range<usize>),
+    /// Replaces a word of a line.
+    Replace(usize, usize, String),
+    /// Changes the time that passes before a line.
+    Gap(usize, Duration),
+    /// Removes this setting from all `SETUP` lines, or this item from all `LISTS`.
+    Setting(String),
+    /// Removes a member, and the lines that are invalid without it.
+    Member(String),
+}
+
+/// Edits, each with what is assumed of it.
+pub type Edits = Vec<(Edit, Prior)>;
+
+fn edit(edit: Edit, risk: f64, gain: f64) -> (Edit, Prior) {
+    (edit, Prior { risk, gain })
+}
+
+/// The edits that make runs cheaper: those of whole lines, of members and of the load.
+/// `is_first` says that nothing has been tried yet, so that most lines can probably go.
+pub fn coarse(lines: &Lines, is_first: bool) -> Edits {
+    let mut kinds: BTreeMap<&str, f64> = BTreeMap::new();
+    lines.all.iter().for_each(|line| *kinds.entry(line.keyword()).or_default() += 1.0);
+    let first_start = lines.all.iter().position(|line| line.keyword() == "start");
+    let mut edits = Vec::new();
+    for (index, line) in free(lines) {
+        let is_frame = FRAME.contains(&line.keyword()) || Some(index) == first_start;
+        // Few failures need more than a handful of lines, however often a kind of line occurs.
+        let share = 5.0 / kinds.len() as f64 / kinds[line.keyword()];
+        let usual = if is_first { share.min(0.25) } else { 0.6 };
+        let risk = if is_frame || line.role == Role::Cited { 0.7 } else { usual };
+        if line.keyword() != "workload" {
+            edits.push(edit(Edit::Line(index), risk, 1.0));
+            continue;
+        }
+        edits.push(edit(Edit::Line(index), 0.5, 20.0));
+        for (at, word) in line.words.iter().enumerate() {
+            let less = smaller(word, 4).filter(|_| ["rate=", "clients="].contains(&parts(word).0));
+            edits.extend(less.map(|less| edit(Edit::Replace(index, at, less), 0.4, 5.0)));
+        }
+    }
+    let declared =
+        free(lines).filter(|(_, it)| ["cluster", "member", "app"].contains(&it.keyword()));
+    let names = declared.flat_map(|(_, line)| &line.words[1..]).filter(|it| !it.contains('='));
+    edits.extend(names.map(|name| edit(Edit::Member(name.clone()), 0.6, 3.0)));
+    edits
+}
+
+/// The edits of options, flags and the items of lists.
+pub fn settings(lines: &Lines, is_first: bool, keeps_deadlines: bool) -> Edits {
+    let mut all = BTreeSet::new();
+    for (_, line) in free(lines) {
+        let is_setting = |word: &&String| line.keyword() == "option" || word.contains('=');
+        for word in line.words[1..].iter().filter(is_setting) {
+            let is_free = SETUP.contains(&line.keyword()) && !is_kept(word, keeps_deadlines);
+            let items = items(word);
+            all.extend((is_free && items.is_empty()).then_some(word.as_str()));
+            all.extend(items);
+        }
+    }
+    let usual = if is_first { (1.0 / all.len() as f64).min(0.3) } else { 0.4 };
+    let risk = |word| if TIMING.contains(&parts(word).0) { 0.4 } else { usual };
+    all.into_iter().map(|word| edit(Edit::Setting(word.to_owned()), risk(word), 0.3)).collect()
+}
+
+/// The edits that make a script easier to read: those of single words, numbers and times. Milder
+/// edits of one place come first, so that a stronger one overrides them.
+pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
+    let mut edits = Vec::new();
+    for (index, line) in free(lines).filter(|(_, line)| line.keyword() != "check") {
+        let is_load = ["workload", "nemesis"].contains(&line.keyword());
+        for span in removable(line) {
+            let word = &line.words[span.start];
+            if is_kept(word, keeps_deadlines) || word.starts_with("as=") {
+                continue;
+            }
+            let is_amount = word.contains('=')
+                && !SETUP.contains(&line.keyword())
+                && !NO_AMOUNTS.contains(&parts(word).0);
+            let divisors = is_load.then_some(2).into_iter().chain([8, u32::MAX]);
+            let divisors = divisors.filter(|_| is_amount);
+            let mut less = Vec::from_iter(divisors.filter_map(|divisor| smaller(word, divisor)));
+            less.dedup();
+            // A compaction that stays is named as a cause.
+            less.extend(word.starts_with("compactions=").then(|| NO_COMPACTIONS.to_owned()));
+            let replace = |less| edit(Edit::Replace(index, span.start, less), 0.25, 0.3);
+            edits.extend(less.into_iter().map(replace));
+            if !(SETUP.contains(&line.keyword()) || word.starts_with("compactions=")) {
+                let risk = if word.starts_with("; expect any") { 0.1 } else { 0.2 };
+                edits.push(edit(Edit::Words(index, span), risk, 1.0));
+            }
+        }
+    }
+    for (index, gap) in lines.gaps().into_iter().filter(|it| !lines.all[it.0].is_pinned()) {
+        let halved = lines.has("workload").then(|| (rounded(gap / 2, 1), 0.3));
+        let mut gaps = vec![(rounded(gap, 3), 0.02), (rounded(gap, 1), 0.1)];
+        gaps.extend(halved.into_iter().chain([(GAP_MIN, 0.4)]).filter(|it| it.0 < gap));
+        gaps.retain(|(other, _)| *other != gap);
+        edits.extend(gaps.into_iter().map(|(gap, risk)| edit(Edit::Gap(index, gap), risk, 0.5)));
+    }
+    // An edit that the parser refuses would spoil each group that it is in.
+    edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
+    edits
+}
+
+/// The lines that may change, with their indices.
+fn free(lines: &Lines) -> impl Iterator<Item = (usize, &Line)> {
+    lines.all.iter().enumerate().filter(|(_, line)| !line.is_pinned())
+}
+
+fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
+    let mut kept = KEPT.iter().chain(DEADLINES.iter().filter(|_| keeps_deadlines));
+    is_unshrinkable(word) || kept.any(|kept| word.starts_with(kept))
+}
+
+/// Each word after a line's keyword, and each request and comparison of a transaction.
+fn removable(line: &Line) -> Vec<Range<usize>> {
+    let words = line.keyword_index() + 1..line.words.len();
+    let mut spans = Vec::from_iter(words.clone().map(|at| at..at + 1));
+    if line.keyword() == "txn" {
+        let ends_clause = |word: &String| {
+            ["if", "then", "else", "and"].contains(&word.as_str()) || word.starts_with("via=")
+        };
+        let ends = words.clone().filter(|at| ends_clause(&line.words[*at]));
+        let ends = Vec::from_iter(ends.chain([words.end]));
+        spans.extend(ends.windows(2).map(|pair| pair[0] + 1..pair[1]).filter(|it| it.len() > 1));
+        spans.retain(|span| line.words[span.start] != "and");
+    }
+    spans
+}
+
+/// A copy of the lines with these edits.
+pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
+    let mut lines = base.clone();
+    let mut gone = BTreeSet::new();
+    let mut settings = BTreeSet::new();
+    let mut members = BTreeSet::new();
+    for edit in edits {
+        match edit {
+            Edit::Line(index) => _ = gone.insert(*index),
+            Edit::Words(index, span) => lines.all[*index].words[span.clone()].fill(String::new()),
+            Edit::Replace(index, at, word) => lines.all[*index].words[*at].clone_from(word),
+            Edit::Gap(index, gap) => lines.set_gap(*index, *gap),
+            Edit::Setting(setting) => _ = settings.insert(setting.as_str()),
+            Edit::Member(name) => _ = members.insert(name.as_str()),
+        }
+    }
+    gone.iter().for_each(|index| cancel_opposite(&mut lines, *index));
+    for line in lines.all.iter_mut().filter(|line| !line.is_pinned()) {
+        remove_words(line, &settings, &members);
+    }
+    let is_bare = |line: &Line| {
+        let has_arguments = line.words.len() > line.keyword_index() + 1;
+        let mut needs_some = OPPOSITES.iter().flat_map(|(down, up)| down.iter().chain(*up));
+        !has_arguments && (line.keyword() == "option" || needs_some.any(|it| *it == line.keyword()))
+    };
+    gone.extend((0..lines.all.len()).filter(|index| is_bare(&lines.all[*index])));
+    remove_lines(&mut lines, &gone);
+    // A line without one of its members may be invalid, and so may others without that line.
+    while !members.is_empty()
+        && let Err(errors) = parse("", &lines.text(), lines.vocabulary)
+    {
+        let before = lines.all.len();
+        remove_lines(&mut lines, &errors.iter().map(|it| it.line.max(1) as usize - 1).collect());
+        if lines.all.len() == before {
+            break;
+        }
+    }
+    lines
+}
+
+/// A member that is not killed cannot be started, and one that is not started cannot be killed. So
+/// the members of a line that goes also leave the next line that does the opposite to them.
+fn cancel_opposite(lines: &mut Lines, index: usize) {
+    let removed = lines.all[index].clone();
+    let mut pairs = OPPOSITES.into_iter().flat_map(|(down, up)| [(down, up), (up, down)]);
+    let Some((_, opposites)) = pairs.find(|(own, _)| own.contains(&removed.keyword())) else {
+        return;
+    };
+    for member in removed.words[removed.keyword_index() + 1..].iter().filter(|it| !it.is_empty()) {
+        let is_opposite =
+            |line: &Line| opposites.contains(&line.keyword()) && line.words.contains(member);
+        let Some(next) = (index..lines.all.len()).find(|at| is_opposite(&lines.all[*at])) else {
+            continue;
+        };
+        let words = lines.all[next].words.iter_mut().filter(|word| *word == member);
+        words.for_each(String::clear);
+    }
+}
+
+/// Removes the words that edits have emptied, these settings, and each mention of these members.
+fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&str>) {
+    let is_setup = SETUP.contains(&line.keyword());
+    let mut kept: Vec<String> = Vec::new();
+    for mut word in std::mem::take(&mut line.words) {
+        let all = items(&word);
+        let left = Vec::from_iter(all.iter().copied().filter(|item| !settings.contains(item)));
+        if left.len() < all.len() {
+            let list =
+                (!left.is_empty()).then(|| format!("{}\"{}\"", parts(&word).0, left.join(",")));
+            word = list.unwrap_or_default();
+        }
+        let is_gone = word.is_empty()
+            || is_setup && settings.contains(word.as_str())
+            || members.contains(word.strip_prefix("via=").unwrap_or(&word));
+        // A transaction that has lost a request has an `and` too many.
+        let follows = |words: &[&str]| kept.last().is_some_and(|it| words.contains(&it.as_str()));
+        if is_gone || word == "and" && follows(&["if", "then", "else", "and"]) {
+            continue;
+        }
+        if follows(&["and"]) && (word.contains('=') || word.starts_with(';') || word == "else") {
+            kept.pop();
+        }
+        kept.push(word);
+    }
+    kept.pop_if(|word| word == "and");
+    line.words = kept;
+}
+
+/// Removes lines. A request for the revision of one of them gets that of the write before it.
+fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
+    let mut renamed: BTreeMap<String, String> = BTreeMap::new();
+    let mut previous = "1".to_owned();
+    for (index, mut line) in std::mem::take(&mut lines.all).into_iter().enumerate() {
+        let name = line.revision_name().map(str::to_owned);
+        if gone.contains(&index) {
+            renamed.extend(name.map(|name| (name, previous.clone())));
+            continue;
+        }
+        let asked =
+            line.revisions().filter_map(|(at, old)| Some((at, renamed.get_key_value(old)?)));
+        for (at, (old, new)) in Vec::from_iter(asked) {
+            let (setting, revision) = parts(&line.words[at]);
+            let offset = &revision[old.len()..];
+            line.words[at] = match new.parse::<i64>() {
+                Ok(first) => format!("{setting}{}", first + offset.parse().unwrap_or(0)),
+                Err(_) => format!("{setting}{new}{offset}"),
+            };
+        }
+        previous = name.unwrap_or(previous);
+        lines.all.push(line);
+    }
+}
+
+/// Splits a word into `name=` and value.
+fn parts(word: &str) -> (&str, &str) {
+    let at = word.find('=').map_or(0, |sign| sign + 1);
+    word.split_at(at)
+}
+
+/// The items of a word that is one of the `LISTS`.
+fn items(word: &str) -> Vec<&str> {
+    let (name, list) = parts(word);
+    list.trim_matches('"').split(',').filter(|_| LISTS.contains(&name)).collect()
+}
+
+/// A setting with its number divided; `None` if it has no number that can become smaller.
+fn smaller(word: &str, divisor: u32) -> Option<String> {
+    use ValueType::{Count, Percent, Rate, Size, Span};
+    let (name, text) = parts(word);
+    let count = |number: u64| (number / u64::from(divisor)).max(1);
+    let less = match [Count, Rate, Size, Percent, Span].iter().find_map(|kind| kind.read(text))? {
+        Value::Count(number) if number > 0 => Value::Count(count(number)),
+        Value::Rate(number) if number > 0 => Value::Rate(count(number)),
+        Value::Size(number) => Value::Size(count(number)),
+        Value::Percent(number) => Value::Percent(number / divisor),
+        Value::Span(low, high) if divisor < u32::MAX && high > GAP_MIN => {
+            Value::Span(rounded(low / divisor, 2), rounded(high / divisor, 2))
+        }
+        _ => return None,
+    };
+    Some(format!("{name}{less}")).filter(|less| less != word)
+}
+
+/// A duration that is rounded up to so many significant digits.
+fn rounded(time: Duration, digits: u32) -> Duration {
+    let nanos = time.as_nanos() as u64;
+    let unit = 10_u64.pow((nanos.checked_ilog10().unwrap_or(0) + 1).saturating_sub(digits));
+    Duration::from_nanos(nanos.div_ceil(unit) * unit)
+}

@@ -1,0 +1,393 @@
+//! Builds small scripts from the record of a failed run, as first guesses for shrinking.
+//!
+//! A workload draws other requests in each attempt, and meets the bug only by luck. But the record
+//! says which operations prove the failure, and which faults came before them. A guess replays
+//! the last part of the run, or all of it, with those operations and a sample of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+use std::time::Duration;
+
+use detsim_language::Vocabulary;
+use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement, Target};
+use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Time, TxnOp, Verdict};
+
+use super::lines::{Lines, Role, digest};
+use super::requests::{Writer, branches, is_rewritten};
+use crate::timeline::{Step, steps};
+
+/// How long before the first operation of the proof the guesses begin.
+const LEADS: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(2), Duration::MAX];
+/// How many operations of a kind the guesses keep between two faults.
+const SAMPLES: [usize; 4] = [0, 1, 4, usize::MAX];
+/// A longer guess would take more attempts to shrink than the workloads.
+const LINES_MAX: usize = 400;
+/// A request or a fault needs about this long to take effect.
+const MOMENT: Duration = Duration::from_millis(20);
+/// How many of the places at which threads stalled last are replayed.
+const PLACES: usize = 8;
+
+/// A script that may fail as the run did.
+pub struct Guess {
+    pub lines: Lines,
+    /// An estimate of its CPU time, in which a request counts 1.
+    pub cost: u64,
+    /// Whether its requests and faults overlap, so that its result can depend on the seed.
+    pub is_concurrent: bool,
+}
+
+/// What a failed run says about its failure.
+pub struct Evidence<'a> {
+    record: &'a RunRecord,
+    vocabulary: Vocabulary,
+    steps: Vec<Step>,
+    /// The operations that prove the primary finding and the earliest one.
+    cited: Vec<&'a Operation>,
+    /// When the proof was complete.
+    end: Time,
+}
+
+impl<'a> Evidence<'a> {
+    /// The evidence of a run; `None` if it has no finding.
+    pub fn of(record: &'a RunRecord, vocabulary: Vocabulary) -> Option<Evidence<'a>> {
+        let primary = record.primary()?;
+        let alike = record.findings.iter().filter(|it| it.severity == primary.severity);
+        let earliest = alike.min_by_key(|finding| finding.at)?;
+        let ids = BTreeSet::from_iter(primary.operations.iter().chain(&earliest.operations));
+        let cited = ids.iter().filter_map(|op| record.history.operations.get(op.0 as usize));
+        let cited = Vec::from_iter(cited);
+        let end = cited.iter().map(|operation| operation.invoked).fold(primary.at, Time::max);
+        Some(Evidence { record, vocabulary, steps: steps(record, vocabulary), cited, end })
+    }
+
+    /// The run's own script, up to its finding.
+    pub fn until_finding(&self) -> Lines {
+        self.timed(self.steps_from(Time::ZERO), Time::ZERO)
+    }
+
+    /// Guesses that keep the workloads, and leave out the beginning of the run.
+    pub fn with_workloads(&self) -> Vec<Guess> {
+        let guess = |from| {
+            let during = |request: &&Operation| (from..=self.end).contains(&request.invoked);
+            // Requests that arrive together cost less.
+            let load = self.record.history.operations.iter().filter(during).count() as u64 / 2;
+            let lines = self.timed(self.with_leaders(self.steps_from(from), from), from);
+            Guess { cost: self.cost(&lines, from) + load, lines, is_concurrent: true }
+        };
+        self.beginnings().into_iter().map(guess).collect()
+    }
+
+    /// Guesses with explicit requests in place of the workloads.
+    pub fn with_requests(&self) -> Vec<Guess> {
+        let mut writer = Writer::new(&self.record.history);
+        let mut guesses = Vec::new();
+        for from in self.beginnings() {
+            let faults = self.steps_from(from).into_iter().filter_map(|it| self.without_load(it));
+            let faults = self.with_leaders(faults.collect(), from);
+            for sample in SAMPLES {
+                let chosen = self.sample(&faults, from, sample);
+                if chosen.len() > LINES_MAX {
+                    break;
+                }
+                let requests = self.write(&mut writer, chosen);
+                let merged = |time_of: fn(&Operation) -> Time| {
+                    let requests = requests.iter().map(|(operation, request)| {
+                        let role =
+                            if self.is_cited(operation) { Role::Cited } else { Role::Ordinary };
+                        let statement = Statement::Operation(request.clone());
+                        (Step::scheduled(time_of(operation), statement), role)
+                    });
+                    Vec::from_iter(faults.iter().cloned().chain(requests))
+                };
+                let places = &latest_places(self.record);
+                let timed = self.timed(merged(|operation| operation.invoked), from);
+                let timed = timed.stalling_at(&places[..places.len().min(PLACES)]);
+                let ordered = self.in_order(merged(time_of_effect), from);
+                for (lines, is_concurrent) in [(ordered, false), (timed, true)] {
+                    guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent });
+                }
+            }
+        }
+        guesses
+    }
+
+    fn is_cited(&self, operation: &Operation) -> bool {
+        self.cited.iter().any(|cited| cited.id == operation.id)
+    }
+
+    /// The times at which guesses begin.
+    fn beginnings(&self) -> BTreeSet<Time> {
+        let first = self.cited.first().map_or(self.end, |operation| operation.invoked);
+        LEADS.into_iter().map(|lead| first.before(lead)).collect()
+    }
+
+    fn cost(&self, lines: &Lines, from: Time) -> u64 {
+        let starts = self.record.history.processes.iter();
+        let restarts = starts.filter(|it| from < it.started && it.started <= self.end).count();
+        40 + lines.all.len() as u64 + 15 * restarts as u64 + self.end.since(from).as_secs() * 10
+    }
+
+    /// The steps that have an effect between a time and the finding. Those that began earlier move
+    /// to that time, except for the start of the cluster.
+    fn steps_from(&self, from: Time) -> Vec<(Step, Role)> {
+        let is_start = |step: &Step| matches!(step.statement, Statement::Do(Action::Start(_)));
+        let start = self.steps.iter().position(is_start).unwrap_or_default();
+        let waits = self.steps.iter().skip(start + 1);
+        let waits = waits.take_while(|step| matches!(step.statement, Statement::Expect(_)));
+        let (setup, rest) = self.steps.split_at(self.steps.len().min(start + 1 + waits.count()));
+        let lasting =
+            rest.iter().filter(|step| step.at <= self.end && from <= self.felt_until(step));
+        let moved = lasting.map(|step| Step { at: step.at.max(from), ..step.clone() });
+        setup.iter().cloned().chain(moved).map(|step| (step, Role::Ordinary)).collect()
+    }
+
+    /// When the effect of a step ended.
+    fn felt_until(&self, step: &Step) -> Time {
+        let facts = self.record.history.facts();
+        match step.statement {
+            Statement::Do(_) => {
+                let faults = facts.faults.lasting.iter().map(|fault| (fault.from, fault.to));
+                let downtimes = facts.processes.downtimes.iter().map(|down| (down.from, down.to));
+                let own = faults.chain(downtimes).filter(|(began, _)| *began == step.at);
+                own.map(|(_, ended)| ended).fold(step.until, Time::max)
+            }
+            Statement::Workload(_) => {
+                let stops = |later: &&Step| {
+                    let settles =
+                        matches!(later.statement, Statement::Settle | Statement::Converge { .. });
+                    settles && later.at > step.at
+                };
+                self.steps.iter().find(stops).map_or(Time::NEVER, |later| later.until)
+            }
+            Statement::Member { .. } | Statement::Configure(..) | Statement::Let { .. } => {
+                Time::NEVER
+            }
+            _ => step.until,
+        }
+    }
+
+    /// A step as it is replayed with explicit requests, if it is.
+    fn without_load(&self, (mut step, role): (Step, Role)) -> Option<(Step, Role)> {
+        match &mut step.statement {
+            Statement::Workload(_) => return None,
+            Statement::Operation(operation) if is_rewritten(&operation.request) => return None,
+            // An `at` line accepts any response, and so must the same request in a sequence.
+            Statement::Operation(operation) if step.is_scheduled => {
+                operation.expect = vec![Answer::Any]
+            }
+            // A trigger counts events, of which there are fewer now. Its crash takes its place.
+            Statement::Do(Action::KillAt(targets, point)) => {
+                let mut faults = self.record.history.facts().faults.lasting.iter();
+                let crashed =
+                    faults.find(|it| it.ended_in_crash && it.from <= step.at && step.at <= it.to);
+                let at = crashed.map(|fault| fault.to).filter(|at| *at <= self.end)?;
+                let crash = if (*point)?.power { Action::PowerLoss } else { Action::Kill };
+                step = Step::scheduled(at, Statement::Do(crash(targets.clone())));
+            }
+            _ => {}
+        }
+        Some((step, role))
+    }
+
+    /// Adds a transfer to each leader before the first fault of its term. Another seed would elect
+    /// another member, and the faults would miss it.
+    fn with_leaders(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Vec<(Step, Role)> {
+        let history = &self.record.history;
+        let leaderships = history.facts().leaderships(&self.record.internals.raft);
+        for led in leaderships.iter().filter(|_| history.members.len() > 1) {
+            let faults = steps.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
+            let first = faults.filter(|at| from <= *at && led.holds(*at)).min();
+            let Some((at, name)) = first.zip(history.members.at(led.member)) else { continue };
+            let transfer = Request::MoveLeader { to: Target::Name(name.0.clone()) };
+            let transfer =
+                ast::Operation { expect: vec![Answer::Any], ..ast::Operation::new(transfer) };
+            let at = at.before(MOMENT).max(led.from);
+            steps.push((Step::scheduled(at, Statement::Operation(transfer)), Role::Cited));
+        }
+        steps
+    }
+
+    /// The cited operations, and the last `count` of each kind before each fault and each cited
+    /// operation. Reads are kept only if they are like the cited ones, and a write to the keys of
+    /// those is kept even if `count` is 0.
+    fn sample(&self, faults: &[(Step, Role)], from: Time, count: usize) -> BTreeSet<OpId> {
+        let faults = faults.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
+        let cited = self.cited.iter().map(|operation| operation.invoked);
+        let boundaries = BTreeSet::from_iter(faults.chain(cited).chain([from]));
+        let cited_keys = Vec::from_iter(self.cited.iter().flat_map(|it| key_ranges(it)));
+        let has_cited_lock = self.cited.iter().any(|it| matches!(it.call, Call::Concurrency(_)));
+        let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut chosen = BTreeSet::from_iter(self.cited.iter().map(|operation| operation.id));
+        for operation in
+            self.record.history.operations.iter().rev().filter(|it| it.invoked <= self.end)
+        {
+            let overlaps = |(key, end): &(Blob, Blob)| {
+                cited_keys.iter().any(|cited| *key < cited.1 && cited.0 < *end)
+            };
+            let has_cited_key = key_ranges(operation).iter().any(overlaps);
+            let is_like = |cited: &&Operation| {
+                cited.member == operation.member
+                    && discriminant(&cited.call) == discriminant(&operation.call)
+            };
+            let limit = match operation.call.is_read() {
+                // A call of the lock or election service blocks, and depends on earlier ones.
+                _ if matches!(operation.call, Call::Concurrency(_)) && !has_cited_lock => continue,
+                false => count.max(usize::from(has_cited_key)),
+                true if has_cited_key
+                    && from <= operation.invoked
+                    && self.cited.iter().any(is_like) =>
+                {
+                    count
+                }
+                true => continue,
+            };
+            let next = boundaries.range(Time(operation.invoked.0 + 1)..).next();
+            let outcome = operation.outcome.as_ref().map(discriminant);
+            let kind = digest(&(next, discriminant(&operation.call), outcome, has_cited_key));
+            let seen = counts.entry(kind).or_default();
+            *seen += 1;
+            chosen.extend((*seen <= limit).then_some(operation.id));
+        }
+        chosen
+    }
+
+    /// The requests for some operations, and for those to which they refer, in the history's order.
+    fn write(
+        &self,
+        writer: &mut Writer<'_>,
+        mut open: BTreeSet<OpId>,
+    ) -> Vec<(&'a Operation, ast::Operation)> {
+        let mut written = BTreeMap::new();
+        while let Some(id) = open.pop_first() {
+            let operation = &self.record.history.operations[id.0 as usize];
+            if operation.invoked <= self.end && !written.contains_key(&id) {
+                written.insert(id, (operation, writer.write(operation)));
+                open.append(&mut writer.referred);
+            }
+        }
+        let each = |(operation, requests): (_, Vec<_>)| {
+            requests.into_iter().map(move |it| (operation, it))
+        };
+        written.into_values().flat_map(each).collect()
+    }
+
+    /// A script that takes the steps at their times, from `from` on. It waits for earlier ones.
+    fn timed(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
+        steps.sort_by_key(|(step, _)| step.at);
+        let mut statements = Vec::new();
+        // The time at which the next `run` begins, and the time of its last `at` line.
+        let mut clock = from;
+        let mut last = None;
+        let run = |clock: Time, last: Option<Time>, until: Time| {
+            let until = last.map_or(until, |last| until.max(Time(last.0 + 1)));
+            (clock < until).then(|| (Statement::Run(until.since(clock)), Role::Ordinary))
+        };
+        for (Step { statement, at, until, is_scheduled }, role) in steps {
+            let action = match &statement {
+                Statement::Do(action) => Some(action.clone()),
+                Statement::Operation(operation) => Some(Action::Ask(Box::new(operation.clone()))),
+                _ => None,
+            };
+            if let Some(action) = action.filter(|_| is_scheduled && clock <= at) {
+                statements.push((Statement::At(at.since(clock), action), role));
+                last = Some(at);
+            } else {
+                statements.extend(run(clock, last.take(), at));
+                statements.push((statement, role));
+                clock = clock.max(until);
+            }
+        }
+        statements.extend(run(clock, last, self.end.after(MOMENT)));
+        self.checked(statements)
+    }
+
+    /// A script that takes one step after the other, and waits only around faults. It has no
+    /// stalls, which matter only to a race. At its end, `converge` compares the members.
+    fn in_order(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
+        steps.retain(|(step, _)| !matches!(step.statement, Statement::Do(Action::Stall(..))));
+        steps.sort_by_key(|(step, _)| step.at);
+        let start_all = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
+        let heal = Statement::Do(Action::Heal(None));
+        let mut statements = Vec::new();
+        let mut clock = from;
+        let mut follows_fault = false;
+        for (step, role) in steps {
+            let gap = step.at.since(clock);
+            if (follows_fault || is_fault(&step)) && gap > MOMENT {
+                statements.push((Statement::Wait(gap), Role::Ordinary));
+            }
+            clock = clock.max(step.until);
+            follows_fault = is_fault(&step);
+            // `heal` starts only the members that an `at` line has taken down.
+            let start = (step.statement == heal).then(|| (start_all.clone(), Role::Ordinary));
+            statements.extend([(step.statement, role)].into_iter().chain(start));
+        }
+        let ending = [heal, start_all, Statement::Settle, Statement::Converge { within: None }];
+        let ending = ending.into_iter().filter(|_| from == Time::ZERO);
+        statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
+        self.checked(statements)
+    }
+
+    /// These statements, with the run's checks at their end. For a violation of
+    /// safety, only the checkers that found something remain. A run then ends with its last line,
+    /// and does not wait for the cluster to recover.
+    fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
+        let found = BTreeSet::from_iter(self.record.findings.iter().map(|it| &it.checker));
+        let found = found.into_iter().filter(|it| self.vocabulary.checkers.contains(&it.as_str()));
+        let checkers =
+            Vec::from_iter(found.filter(|_| self.record.verdict == Verdict::Safety).cloned());
+        statements.retain(|(statement, _)| !is_for_judge(statement));
+        let checks = self.steps.iter().map(|step| &step.statement).filter(|it| is_for_judge(it));
+        statements.extend(checks.map(|check| match check {
+            Statement::Check { checkers: all } if all.is_empty() => {
+                (Statement::Check { checkers: checkers.clone() }, Role::Ordinary)
+            }
+            other => (other.clone(), Role::Ordinary),
+        }));
+        Lines::new(statements, self.vocabulary)
+    }
+}
+
+fn is_for_judge(statement: &Statement) -> bool {
+    matches!(statement, Statement::Check { .. } | Statement::Allow(_))
+}
+
+/// Whether a step begins or ends a fault other than a stall.
+fn is_fault(step: &Step) -> bool {
+    matches!(&step.statement, Statement::Do(action) if !matches!(action, Action::Stall(..)))
+}
+
+/// The time that places an operation best among operations that do not overlap.
+fn time_of_effect(operation: &Operation) -> Time {
+    let is_answered = operation.reply().is_some() && !matches!(operation.call, Call::Watch(_));
+    if is_answered { operation.completed } else { operation.invoked }
+}
+
+/// The keys of an operation, as ranges with an exclusive end.
+fn key_ranges(operation: &Operation) -> Vec<(Blob, Blob)> {
+    let range = |key: &Blob, end: &Blob| match &end.0[..] {
+        [] => (key.clone(), Blob([&key.0[..], &[0]].concat().into())),
+        [0] => (key.clone(), Blob::short(&[u8::MAX])),
+        _ => (key.clone(), end.clone()),
+    };
+    if let Call::Watch(watch) = &operation.call {
+        return vec![range(&watch.key, &watch.range_end)];
+    }
+    let ranges = branches(operation).into_iter().flatten().filter_map(|request| match request {
+        TxnOp::Range(read) => Some(range(&read.key, &read.range_end)),
+        TxnOp::Put(put) => Some(range(&put.key, &Blob::default())),
+        TxnOp::DeleteRange(delete) => Some(range(&delete.key, &delete.range_end)),
+        TxnOp::Txn(_) => None,
+    });
+    ranges.collect()
+}
+
+/// The lines of source at which threads stalled before a run's finding, the last to end first.
+pub fn latest_places(record: &RunRecord) -> Vec<String> {
+    let found = record.primary().map_or(Time::NEVER, |it| it.at);
+    let mut seen = BTreeSet::new();
+    let mut stalls = Vec::from_iter(record.evidence.stalls.iter().filter(|it| it.at <= found));
+    stalls.sort_by_key(|it| it.until);
+    let latest = stalls.into_iter().rev().filter(|it| seen.insert(&it.place));
+    latest.map(|it| it.place.clone()).collect()
+}

@@ -1,0 +1,266 @@
+//! A script as lines of words. Any part can be removed or reduced without interpreting it; the
+//! parser decides whether the result is still valid.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use detsim_harness::run::OPTIONS;
+use detsim_language::ast::Statement;
+use detsim_language::value::{Settings, Value, ValueType, show_duration};
+use detsim_language::{Script, Vocabulary, parse, refuse_idle};
+
+/// What is known of a line beside its words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Ordinary,
+    /// A finding cites its request, so the failure probably needs it.
+    Cited,
+    /// An unmet expectation may depend on it, so it stays as it is.
+    Needed,
+    /// The user has pinned it.
+    Pinned,
+}
+
+/// A statement in its canonical form. Its `; expect` with all conditions is one word.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Line {
+    pub words: Vec<String>,
+    pub role: Role,
+}
+
+impl Line {
+    pub fn new(statement: &str, role: Role) -> Line {
+        let mut words = vec![String::new()];
+        let mut is_quoted = false;
+        let mut is_escaped = false;
+        for (index, letter) in statement.char_indices() {
+            match letter {
+                ' ' if !is_quoted => {
+                    words.push(String::new());
+                    continue;
+                }
+                ';' if !is_quoted => {
+                    words.push(statement[index..].to_owned());
+                    break;
+                }
+                '"' if !is_escaped => is_quoted = !is_quoted,
+                _ => {}
+            }
+            is_escaped = letter == '\\' && !is_escaped;
+            words.last_mut().expect("there is always one").push(letter);
+        }
+        Line { words, role }
+    }
+
+    /// The index of its keyword, which in an `at` line follows the time.
+    pub fn keyword_index(&self) -> usize {
+        if self.words[0] == "at" { 2 } else { 0 }
+    }
+
+    /// The word that says what it does, such as `kill` in `at 2s kill n1`.
+    pub fn keyword(&self) -> &str {
+        self.words.get(self.keyword_index()).map_or("", String::as_str)
+    }
+
+    pub fn is_pinned(&self) -> bool {
+        self.role >= Role::Needed
+    }
+
+    /// The name that it gives to the revision in its response.
+    pub fn revision_name(&self) -> Option<&str> {
+        let name = self.words.iter().find_map(|word| word.strip_prefix("as="));
+        name.filter(|_| self.keyword() != "watch")
+    }
+
+    /// The index of each word that asks for a revision, and the name in it, if it has one.
+    pub fn revisions(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.words.iter().enumerate().filter_map(|(index, word)| {
+            let is_compacted = self.keyword() == "compact" && index == self.keyword_index() + 1;
+            let revision = if is_compacted { word } else { word.strip_prefix("rev=")? };
+            Some((index, revision.split(['+', '-']).next()?))
+        })
+    }
+
+    /// The time of an `at` line, or the length of a `run` or a `wait`.
+    fn time(&self) -> Option<Duration> {
+        match (self.words[0].as_str(), ValueType::Duration.read(self.words.get(1)?)?) {
+            ("at" | "run" | "wait", Value::Duration(time)) => Some(time),
+            _ => None,
+        }
+    }
+}
+
+/// A script without its comments and its seed, which each attempt sets.
+#[derive(Clone, Debug)]
+pub struct Lines {
+    pub all: Vec<Line>,
+    pub vocabulary: Vocabulary,
+}
+
+impl Lines {
+    /// The lines of a script. The statements whose indices are `needed` stay as they are.
+    pub fn of(script: &Script, vocabulary: Vocabulary, needed: &BTreeSet<usize>) -> Lines {
+        let statements = script.steps().into_iter().enumerate().map(|(index, step)| {
+            let role = if needed.contains(&index) { Role::Needed } else { Role::Ordinary };
+            (step.statement.clone(), if step.is_pinned { Role::Pinned } else { role })
+        });
+        Lines::new(statements, vocabulary)
+    }
+
+    /// The lines of these statements, without the options that have their default values.
+    pub fn new(all: impl IntoIterator<Item = (Statement, Role)>, vocabulary: Vocabulary) -> Lines {
+        let lines = all.into_iter().filter_map(|(statement, role)| {
+            let statement = match statement {
+                Statement::Seed(_) | Statement::Needs(_) => return None,
+                Statement::Option(Settings(mut options)) => {
+                    options.retain(|(name, value)| !is_default(name, value));
+                    (!options.is_empty()).then_some(Statement::Option(Settings(options)))?
+                }
+                other => other,
+            };
+            Some(Line::new(&statement.to_string(), role))
+        });
+        Lines { all: lines.collect(), vocabulary }
+    }
+
+    /// Whether these lines have all the pinned ones of `other`, word for word.
+    pub fn keeps_pins_of(&self, other: &Lines) -> bool {
+        let own = self.all.iter().filter(|line| line.is_pinned());
+        own.eq(other.all.iter().filter(|line| line.is_pinned()))
+    }
+
+    /// How many lines are cited by a finding.
+    pub fn cited(&self) -> usize {
+        self.all.iter().filter(|line| line.role == Role::Cited).count()
+    }
+
+    /// Whether a line has this keyword.
+    pub fn has(&self, keyword: &str) -> bool {
+        self.all.iter().any(|line| line.keyword() == keyword)
+    }
+
+    /// The lines as text, without the names of revisions that no request asks for.
+    pub fn text(&self) -> String {
+        let asked = self.all.iter().flat_map(Line::revisions);
+        let asked = BTreeSet::from_iter(asked.map(|(_, name)| name));
+        let text = |line: &Line| {
+            let unused = line.revision_name().filter(|it| !asked.contains(it) && !line.is_pinned());
+            let unused = unused.map(|name| format!("as={name}"));
+            let words = line.words.iter().filter(|word| Some(*word) != unused.as_ref());
+            let words = Vec::from_iter(words.map(String::as_str));
+            words.join(" ") + if line.role == Role::Pinned { " # pin\n" } else { "\n" }
+        };
+        self.all.iter().map(text).collect()
+    }
+
+    /// Parses the lines with a seed; `None` if they are not a valid script.
+    pub fn script(&self, seed: u64) -> Option<Script> {
+        let text = format!("seed {seed}\n{}", self.text());
+        let script = parse("", &text, self.vocabulary).ok()?;
+        refuse_idle("", &script, self.vocabulary).is_ok().then_some(script)
+    }
+
+    /// For each `at`, `run` and `wait` line, its index and the time since the line that is executed
+    /// before it. The `at` lines of a `run` come directly before it, in the order of their times.
+    pub fn gaps(&self) -> Vec<(usize, Duration)> {
+        let mut gaps = Vec::new();
+        let mut scheduled = Vec::new();
+        for (index, line) in self.all.iter().enumerate() {
+            let Some(time) = line.time() else { continue };
+            match line.words[0].as_str() {
+                "at" => scheduled.push((time, index)),
+                "wait" => gaps.push((index, time)),
+                _ => {
+                    scheduled.sort();
+                    let mut clock = Duration::ZERO;
+                    for (time, index) in scheduled.drain(..).chain([(time, index)]) {
+                        gaps.push((index, time.saturating_sub(clock)));
+                        clock = time;
+                    }
+                }
+            }
+        }
+        gaps
+    }
+
+    /// Changes the gap before a line, which moves the later lines of its `run`.
+    pub fn set_gap(&mut self, changed: usize, shorter: Duration) {
+        let mut clock = Duration::ZERO;
+        for (index, gap) in self.gaps() {
+            clock += if index == changed { shorter } else { gap };
+            let words = &mut self.all[index].words;
+            words[1] = show_duration(clock);
+            if words[0] != "at" {
+                clock = Duration::ZERO;
+            }
+        }
+    }
+
+    /// A copy in which all stalls are at these lines of source, and nowhere else.
+    pub fn stalling_at(&self, places: &[String]) -> Lines {
+        let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
+        let mut lines = self.clone();
+        for words in lines.stalls() {
+            words.retain(|word| !word.contains('=') || word.starts_with("longest="));
+            words.push(format!("places=\"{}\"", sorted.join(",")));
+        }
+        lines
+    }
+
+    /// A copy in which threads stall for four times as long, so that a race has a wider window.
+    pub fn with_longer_stalls(&self) -> Lines {
+        let mut lines = self.clone();
+        for word in lines.stalls().flatten() {
+            let longest = word.strip_prefix("longest=").and_then(|it| ValueType::Duration.read(it));
+            if let Some(Value::Duration(longest)) = longest {
+                *word = format!("longest={}", show_duration(longest * 4));
+            }
+        }
+        lines
+    }
+
+    /// The words of the lines that begin stalls.
+    fn stalls(&mut self) -> impl Iterator<Item = &mut Vec<String>> {
+        let stalls = self.all.iter_mut().filter(|it| it.keyword() == "stall" && !it.is_pinned());
+        stalls.map(|line| &mut line.words).filter(|words| words.iter().all(|it| it != "never"))
+    }
+
+    /// A copy whose last `check` is that of another script.
+    pub fn with_checks_of(&self, other: &Lines) -> Lines {
+        let mut lines = self.clone();
+        let own = lines.all.iter_mut().rfind(|line| line.keyword() == "check");
+        let others = other.all.iter().rfind(|line| line.keyword() == "check");
+        own.into_iter().zip(others).for_each(|(own, others)| own.clone_from(others));
+        lines
+    }
+
+    /// A copy that repeats everything between the start of its cluster and its checks, so that a
+    /// race gets several chances in one run.
+    pub fn repeated(&self, rounds: u64) -> Lines {
+        let keywords = || self.all.iter().map(Line::keyword);
+        let started = keywords().position(|keyword| keyword == "start").unwrap_or_default();
+        let setup =
+            keywords().skip(started + 1).take_while(|it| ["expect", "workload"].contains(it));
+        let body = started + 1 + setup.count();
+        let checks = keywords().skip(body).take_while(|keyword| *keyword != "check").count() + body;
+        let line = |text: &str| Line::new(text, Role::Ordinary);
+        let mut lines = self.clone();
+        lines.all.splice(checks..checks, ["heal", "wait 2s", "end"].map(line));
+        lines.all.insert(body, line(&format!("repeat {rounds}")));
+        lines
+    }
+}
+
+/// A hash that is the same in every run of the program.
+pub fn digest(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Whether an option has its default value.
+fn is_default(name: &str, value: &Value) -> bool {
+    let option = OPTIONS.iter().find(|option| option.name == name);
+    option.is_some_and(|option| option.kind.read(option.default).as_ref() == Some(value))
+}

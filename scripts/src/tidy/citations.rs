@@ -11,7 +11,7 @@ use super::{Finding, Tree};
 const BUGS: &str = "docs/historical-bugs.md";
 
 /// Documents that our programs write.
-const GENERATED: [&str; 1] = ["night.md"];
+const GENERATED: [&str; 2] = ["issue.md", "night.md"];
 
 const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
 

@@ -23,7 +23,7 @@ const JOBS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Investigate",
         &[
-            ("replay", "seed server explain diff without stop-at bundle fail-on"),
+            ("replay", "seed server explain diff export stop-at bundle fail-on"),
             ("shrink", "seed budget pin out server"),
             ("bisect", "finding seeds failure-rate"),
         ],

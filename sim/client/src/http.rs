@@ -11,6 +11,23 @@ use super::dialect::http::{Habits, Purpose, Request, unpacked};
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
+/// The path and the JSON body with which a request is sent to etcd's gateway; `None` if that has no
+/// route for it.
+pub fn gateway_request(shape: &Shape) -> Option<(String, String)> {
+    let (method, message) = match shape {
+        Shape::Page(_) => return None,
+        Shape::Unary(request) => {
+            let question = grpc::question(request);
+            (question.path, question.message)
+        }
+        Shape::Stream(_, message) => {
+            let (method, message) = grpc::encode_message(message);
+            (method.path, message)
+        }
+    };
+    detcd_wire::gateway_request(method, message.slice(grpc::PREFIX_BYTES..))
+}
+
 /// The `Host` of every request, which any `--host-whitelist` for loopback has.
 const HOST: &str = "localhost";
 
@@ -56,22 +73,15 @@ impl Codec {
             ClientFrame::Message(..) => unreachable!("a request has one body"),
         };
         assert!(self.call.is_none(), "a connection carries one call at a time");
-        let (method, message, awaited) = match shape {
+        let awaited = match &shape {
             Shape::Page(path) => {
                 self.call = Some((name, None));
-                return self.request(page(&path));
+                return self.request(page(path));
             }
-            Shape::Unary(request) => {
-                let question = grpc::question(&request);
-                (question.path, question.message, Awaited::reply(question.read))
-            }
-            Shape::Stream(kind, message) => {
-                let (method, message) = grpc::encode_message(&message);
-                (method.path, message, Awaited::Items(kind))
-            }
+            Shape::Unary(request) => Awaited::reply(grpc::question(request).read),
+            Shape::Stream(kind, _) => Awaited::Items(*kind),
         };
-        let message = message.slice(grpc::PREFIX_BYTES..);
-        let (path, body) = detcd_wire::gateway_request(method, message).expect("it has a route");
+        let (path, body) = gateway_request(&shape).expect("it has a route");
         let purpose = match awaited {
             Awaited::Reply { .. } => Purpose::Unary,
             Awaited::Items(StreamKind::Watch | StreamKind::KeepAlive) => Purpose::Duplex,

@@ -42,6 +42,7 @@ pub use self::answers::Unreadable;
 pub use self::codec::Codec;
 pub use self::dialect::Dialect;
 pub use self::frame::{ClientFrame, ServerFrame};
+pub use self::http::gateway_request;
 use self::kept::KeptResponses;
 pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
 use self::pool::{Pool, Route};

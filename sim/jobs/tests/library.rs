@@ -141,6 +141,59 @@ fn a_failure_is_replayed_explained_compared_and_shrunk() {
     assert!(shrunk.text.contains("value=w") && !shrunk.is_unfinished, "{}", shrunk.text);
 }
 
+/// Two of three members lose their disks, under workloads and other faults.
+const WIPED: &str = "cluster n1 n2 n3\nstart all\nexpect all ready\nworkload mixed\n\
+                     workload register\nnemesis pause every=100ms..300ms for=50ms\nrun 2s\n\
+                     kill all\nstart n1 n2 wipe\nrun 3s\ncheck all\n";
+
+#[test]
+fn a_failure_under_workloads_becomes_a_few_requests() {
+    let files = Files::new();
+    let run = files.write("wiped", WIPED);
+    let options = shrink::Options {
+        run,
+        seed: Some(1),
+        budget: Duration::from_secs(600),
+        ..Default::default()
+    };
+    let text = shrink::shrink(&files.context("small"), &options).unwrap().text;
+    assert!(text.contains("\n# Needs 3 members, ") && text.contains("8 of 8"), "{text}");
+    assert!(!text.contains("workload") && !text.contains("pause"), "{text}");
+    assert!(text.lines().filter(|line| !line.starts_with('#')).count() < 10, "{text}");
+}
+
+#[test]
+fn a_bug_report_has_a_script_only_if_that_can_take_each_step() {
+    let files = Files::new();
+    let export = |text: &str, directory| {
+        let source = Source { name: files.write("it", text), seed: Some(1), is_trusted: false };
+        replay::export(&Context::default(), &source, &files.path(directory))
+    };
+    let wiped = "cluster n1\nstart n1\nput k v\nkill n1\nstart n1 wipe\nget k\ncheck all\n";
+    let exported = export(wiped, "bug").unwrap();
+    assert!(exported.reproduction.contains("was not tried") && !exported.is_sensitive);
+    let [issue, script] = &exported.files[..] else { panic!("{exported:?}") };
+    let issue = std::fs::read_to_string(issue).unwrap();
+    assert!(issue.contains("sends `put k = v` to n1") && issue.contains("wiped"), "{issue}");
+    assert!(!issue.contains(&*files.path("").to_string_lossy()), "{issue}");
+    let script = std::fs::read_to_string(script).unwrap();
+    assert!(script.contains("\nrm -rf n1/*\n") && !script.contains("10.0.0."), "{script}");
+    assert!(export(wiped, "bug").unwrap_err().0.contains("already contains files"));
+    assert!(export(GOOD, "good").unwrap_err().0.contains("no failure"));
+
+    for (step, other, reason) in [
+        ("kill", "power-loss", "`power-loss n1` has no equivalent"),
+        ("wipe", "wipe log-outputs=/tmp/log", "needs a file or an address"),
+    ] {
+        let exported = export(&wiped.replace(step, other), step).unwrap();
+        assert!(exported.reproduction.contains(reason), "{exported:?}");
+    }
+    // etcd refuses these flags on purpose, but the scenario does not expect the member to exit.
+    let exits =
+        export("cluster n1\nstart n1 state=existing\nwait 3s\ncheck all\n", "exit").unwrap();
+    assert!(exits.is_sensitive && exits.files.len() == 1, "{exits:?}");
+}
+
 #[test]
 fn a_recorded_run_is_checked_by_the_criteria_of_the_context() {
     let files = Files::new();

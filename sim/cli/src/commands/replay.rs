@@ -19,6 +19,9 @@ use crate::output;
 /// How many stacks of each host are printed without `--verbose`.
 const STACKS: usize = 8;
 
+const SENSITIVE: &str = "A member crashed or hung, which an attacker may be able to use. Do not \
+                         publish this report: send it privately to security@etcd.io.";
+
 /// The options of a plain replay, which a report or a comparison does not have.
 const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
 
@@ -50,6 +53,13 @@ pub struct Replay {
     /// `detsim-out/explain` (`reports/out/explain` inside detsim's repository).
     #[arg(long = "out", short = 'o', value_name = "FILE", group = "report")]
     report_file: Option<PathBuf>,
+    /// Write a bug report for etcd's maintainers.
+    ///
+    /// The directory must be empty. It gets `issue.md`, and if the steps allow it a script that
+    /// shows the bug without detsim. That script is then tried on real processes, on loopback.
+    #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN)]
+    #[arg(conflicts_with_all = ["report", "comparison"])]
+    export: Option<PathBuf>,
     /// Show where the run and OTHER begin to differ.
     ///
     /// A record (`.json`) is not run again. The exit code is 0, whether or not they differ.
@@ -138,6 +148,13 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
             println!("{}", story::certainty::render(&explained.record));
         }
         println!("{}", shown(&explained.file));
+    } else if let Some(directory) = &command.export {
+        let exported = replay::export(context, source, directory)?;
+        println!("{}", exported.reproduction);
+        if exported.is_sensitive {
+            println!("{SENSITIVE}");
+        }
+        exported.files.iter().for_each(|file| println!("{}", shown(file)));
     } else {
         return tell(context, source, command);
     }

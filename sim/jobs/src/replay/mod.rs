@@ -4,6 +4,7 @@
 mod certainty;
 mod diff;
 mod explain;
+mod export;
 mod original;
 
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ use detsim_results::run_summary::RunSummary;
 
 pub use self::diff::{Difference, diff};
 pub use self::explain::{Explained, explain};
+pub use self::export::{Exported, export};
 use self::original::Original;
 use crate::nightly;
 pub use crate::source::Source;

@@ -1,0 +1,179 @@
+//! Writes `issue.md`, with the sections that etcd's template for bug reports asks for.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
+use detsim_reports::story::{self, Detail, Story, Topic};
+use detsim_results::run_summary::{defect_lines, tested};
+
+use super::Report;
+
+/// Of a longer run, the steps list only the most relevant faults and the operations of the proof.
+const STEPS_MAX: usize = 40;
+/// How many lines of a log are shown: of the warnings, of the stalls, and of the last ones.
+const LOG_LINES: usize = 8;
+/// How the sandbox begins its line about a stall in a member's log.
+const STALL: &str = "detsim: thread";
+
+/// The text of the report. `reproduction` is a paragraph on the script, or on why there is none.
+pub fn write(report: &Report<'_>, reproduction: &str) -> String {
+    let Report { record, diagnosis, .. } = report;
+    let findings = story::findings(record, Detail::Verbose);
+    let proof = findings
+        .lines()
+        .skip_while(|line| !line.starts_with(' '))
+        .take_while(|line| line.starts_with(' '));
+    let proof = String::from_iter(proof.map(|line| words::cut(line.trim(), 400) + "\n"));
+    let known =
+        String::from_iter(defect_lines(record).iter().map(|line| format!("* The run {line}.\n")));
+    format!(
+        "# {sentence}
+
+### What happened?
+
+{sentence} These operations prove it. `rev` is the revision in the header of a response, and `@` \
+precedes a key's modification revision.
+
+```text
+{proof}```
+
+### What did you expect to happen?
+
+{guarantee}
+
+### How can we reproduce it (as minimally and precisely as possible)?
+
+{reproduction} These are the steps, with their times in seconds:
+
+{steps}
+### Anything else we need to know?
+
+{known}* detsim, a deterministic simulator, found this. With it, `detsim replay FILE` repeats the run \
+from this file:
+
+```text
+{plan}```
+
+### Etcd version
+
+{version}
+
+### Etcd configuration (command line flags or environment variables)
+
+```text
+{flags}```
+
+### Relevant log output
+
+These lines are from the simulated run, where `ts` counts seconds from its start.
+
+```text
+{logs}```
+",
+        sentence = diagnosis.sentence,
+        guarantee = guarantee(report),
+        steps = steps(report),
+        plan = plan(record),
+        version = tested(record).join(" and "),
+        flags = flags(report),
+        logs = logs(report),
+    )
+}
+
+/// The run's script, without the comments that may name files of this machine.
+fn plan(record: &RunRecord) -> String {
+    let statements = record.plan.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let servers = record.environment.iter().flat_map(|environment| &environment.servers);
+    let header = servers.map(|server| format!("# Server: {}\n", server.release()));
+    let world = record.environment.iter().map(|it| format!("# World: {}\n", it.world));
+    world.chain(header).chain(statements.map(|line| format!("{line}\n"))).collect()
+}
+
+fn guarantee(report: &Report<'_>) -> String {
+    let Some(entry) = report.diagnosis.finding.known_rule().map(|rule| rule.entry()) else {
+        return format!("The check `{}` should hold.", report.diagnosis.signature);
+    };
+    let source = match entry.source {
+        Authority::Api(_) | Authority::Linearizability | Authority::Adya | Authority::Elle => {
+            "[etcd's API and its guarantees](https://etcd.io/docs/v3.6/learning/api_guarantees/)"
+                .to_owned()
+        }
+        Authority::Cluster(_) => "how etcd's clusters are documented or seen to work".to_owned(),
+        other => other.to_string(),
+    };
+    format!(
+        "The following should never happen:\n\n> {}\n\nThe source of this guarantee is {source}.",
+        entry.summary
+    )
+}
+
+/// A list of the faults, the elections, the requests and the last stalls.
+fn steps(report: &Report<'_>) -> String {
+    let Report { record, diagnosis, names, operations, end, .. } = report;
+    let story = Story::of(record);
+    let events = if story.events.len() > STEPS_MAX { &story.lines } else { &story.events };
+    let told = events.iter().filter(|it| ![Topic::Finding, Topic::Service].contains(&it.topic));
+    let told = told.filter(|it| it.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
+    let mut steps = Vec::from_iter(told.map(|event| (event.from, event.describe())));
+    for operation in operations {
+        let is_cited = diagnosis.finding.operations.contains(&operation.id);
+        if is_cited || operations.len() <= STEPS_MAX {
+            let member = record.target(operation).unwrap_or_default();
+            let call = words::cut(&words::call(&operation.call), 200);
+            let outcome = words::cut(&words::outcome(operation), 200);
+            let text =
+                format!("op {} sends `{call}` to {member}, and gets `{outcome}`", operation.id.0);
+            steps.push((operation.invoked.0, names.replace_ids(&text).into_owned()));
+        }
+    }
+    for (member, log) in record.history.members.iter().zip(&record.evidence.logs) {
+        let stalls = log.lines.iter().rev().filter(|line| line.at <= diagnosis.finding.at);
+        let stalls = stalls.filter_map(|it| Some((it.at, it.message.strip_prefix(STALL)?)));
+        let mut places = BTreeSet::new();
+        let last =
+            stalls.filter(|(_, what)| places.insert(what.split_once(" near ").map(|it| it.1)));
+        steps.extend(
+            last.take(LOG_LINES).map(|(at, what)| (at.0, format!("in {}, thread{what}", member.0))),
+        );
+    }
+    steps.retain(|(at, _)| *at <= end.0);
+    steps.sort_by_key(|(at, _)| *at);
+    steps.iter().map(|(at, text)| format!("* {}: {text}\n", words::seconds(*at, 3))).collect()
+}
+
+/// Each different command line of a member.
+fn flags(report: &Report<'_>) -> String {
+    let lines = report.record.history.processes.iter().map(|process| {
+        let flags = report.flags(process).unwrap_or_else(|_| process.flags.clone());
+        format!("etcd {}\n", detsim_servers::arguments(&flags).join(" "))
+    });
+    String::from_iter(BTreeSet::from_iter(lines))
+}
+
+/// The last warnings and the last lines of the members that the finding concerns.
+fn logs(report: &Report<'_>) -> String {
+    let Report { record, diagnosis, end, .. } = report;
+    // Every start has some warnings.
+    let began = record.history.operations.first().map_or(*end, |first| first.invoked);
+    let concerned = &diagnosis.finding.members;
+    let mut text = String::new();
+    for (member, log) in record.history.members.indices().zip(&record.evidence.logs) {
+        if !concerned.is_empty() && !concerned.contains(&member) {
+            continue;
+        }
+        let earlier =
+            log.lines.iter().rev().filter(|it| it.at <= *end && !it.message.starts_with(STALL));
+        let warnings = earlier
+            .clone()
+            .skip(LOG_LINES)
+            .filter(|it| it.level >= LogLevel::Warn && it.at > began);
+        let mut lines: Vec<LogEvent> =
+            earlier.take(LOG_LINES).chain(warnings.take(LOG_LINES)).cloned().collect();
+        lines.reverse();
+        let _ = writeln!(text, "# {}", record.history.members[member.0].0);
+        let shown = MemberLog { lines, ..MemberLog::default() }.to_json_lines();
+        text.extend(shown.lines().map(|line| words::cut(line, 400) + "\n"));
+    }
+    text
+}

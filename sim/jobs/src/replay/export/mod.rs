@@ -1,0 +1,146 @@
+//! Turns a failed run into a bug report that somebody without detsim can confirm.
+
+mod issue;
+mod responses;
+mod script;
+
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use detsim::timeline;
+use detsim::world::Launch;
+use detsim::world::options::Options;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Usage};
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::names::Names;
+use detsim_record::{Call, Operation, RunRecord, ServerProcess, Time, Verdict};
+use detsim_servers::Flags;
+use detsim_servers::Server;
+
+use super::{Replayed, Source, replay};
+
+/// How often the script is run.
+const RUNS: usize = 5;
+
+/// The result of [`export()`].
+#[derive(Clone, Debug)]
+pub struct Exported {
+    /// The files that were written: `issue.md`, and the script if there is one.
+    pub files: Vec<PathBuf>,
+    /// A sentence on how often the script has shown the bug, or on why there is none.
+    pub reproduction: String,
+    /// Whether a member crashed or hung, which others could use for an attack.
+    pub is_sensitive: bool,
+}
+
+/// What the report and the script are written from.
+struct Report<'a> {
+    record: &'a RunRecord,
+    diagnosis: Diagnosis<'a>,
+    names: Names,
+    /// When the last operation of the proof ended.
+    end: Time,
+    /// The operations up to the finding, without the harness's own lookups and transfers.
+    operations: Vec<&'a Operation>,
+    /// The real servers of the run.
+    servers: &'a [Server],
+    /// Whether the scenario leaves it to detsim to spell flags as the release does.
+    translates_flags: bool,
+}
+
+impl Report<'_> {
+    /// The flags on the command line of a process.
+    fn flags(&self, process: &ServerProcess) -> Result<Flags, String> {
+        let flags = process.flags.clone();
+        let launch = Launch { flags, is_translated: self.translates_flags, ..Launch::default() };
+        match self.servers {
+            [] => Ok(launch.flags),
+            [server] => server.flags(&launch).map_err(|error| error.to_string()),
+            _ => Err("the run needs several builds of the server".to_owned()),
+        }
+    }
+}
+
+/// Replays a run, and writes its bug report into an empty directory. If the report has a script and
+/// the run had a real server, this runs the script on loopback.
+///
+/// # Errors
+///
+/// As [`replay`], and if the run does not fail or the directory cannot be written.
+pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Exported, Usage> {
+    let folder = Folder::open(Some(directory), "export")
+        .map_err(|Usage(why)| Usage(why.replace("--out", "--export")))?;
+    let Replayed { record, named, .. } = &replay(context, source, &super::Options::default())?;
+    let Some(diagnosis) = Diagnosis::of(record) else {
+        let verdict = record.verdict.name();
+        return Err(Usage(format!(
+            "--export: the run has no failure to report (verdict: {verdict})"
+        )));
+    };
+    let finding = diagnosis.finding;
+    let history = &record.history.operations;
+    let cited = history.iter().filter(|operation| finding.operations.contains(&operation.id));
+    let last = cited.clone().map(|operation| operation.invoked).fold(finding.at, Time::max);
+    let is_step = |operation: &&Operation| {
+        let is_lookup = matches!(
+            operation.call,
+            Call::Status | Call::MemberList { .. } | Call::MoveLeader { .. }
+        );
+        operation.invoked <= last && !is_lookup || finding.operations.contains(&operation.id)
+    };
+    let report = Report {
+        record,
+        names: Names::of(record),
+        end: cited.map(|it| it.completed.min(record.history.ended)).fold(last, Time::max),
+        operations: history.iter().filter(is_step).collect(),
+        servers: named.choice.servers(),
+        translates_flags: Options::of(&named.loaded.script, record.seed).translates_flags(),
+        diagnosis,
+    };
+    let put = |name: &str, text: &str| {
+        folder.put(name, text).map_err(|error| Usage(format!("{}: {error}", shown(directory))))
+    };
+    let mut files = Vec::new();
+    let steps = timeline::steps(record, context.registry.vocabulary());
+    let reproduction = match script::write(&report, &steps) {
+        Ok(text) => {
+            files.push(put("reproduce.sh", &text)?);
+            try_script(context, &files[0], report.servers.first())?
+        }
+        Err(obstacle) => format!("There is no script, because {obstacle}."),
+    };
+    files.insert(0, put("issue.md", &issue::write(&report, &reproduction))?);
+    let is_sensitive = record.findings.iter().any(|finding| {
+        matches!(Verdict::from(finding.severity), Verdict::Crash | Verdict::Liveness)
+    });
+    Ok(Exported { files, reproduction, is_sensitive })
+}
+
+/// Runs the script, and says how often it has shown the bug.
+fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Result<String, Usage> {
+    let fail = |error| Usage(format!("cannot run {}: {error}", shown(script)));
+    set_permissions(script, Permissions::from_mode(0o755)).map_err(fail)?;
+    let Some(server) = server else {
+        return Ok("`reproduce.sh` was not tried, because the run had no real server.".to_owned());
+    };
+    context.monitor.note(&format!("running {} {RUNS} times on loopback", shown(script)));
+    let mut shown = 0;
+    for _ in 0..RUNS {
+        let mut command = Command::new("bash");
+        command.arg(script).env("ETCD", &server.program).env_remove("PORT");
+        let output = command.output().map_err(fail)?;
+        if !matches!(output.status.code(), Some(0 | 1)) {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            context.monitor.note(errors.lines().next().unwrap_or("the script was interrupted"));
+        }
+        shown += usize::from(output.status.code() == Some(1));
+    }
+    Ok(format!(
+        "`reproduce.sh` showed the bug in {shown} of {RUNS} runs on real processes of {}.",
+        server.version
+    ))
+}

@@ -1,0 +1,318 @@
+//! Writes the script that repeats a failed run on real processes without detsim.
+//!
+//! The script starts and signals members as the run did, and sends the same requests in the same
+//! order. The judge has found that the run's responses cannot all be right. So if the script gets
+//! the same responses to the writes and to the operations of the proof, it has seen the bug.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use detsim::client::{convert, gateway_request};
+use detsim::language::ast::{Action, Configuration, Statement};
+use detsim::timeline::Step;
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::{
+    Body, Call, FaultKind, MemberIndex, NewData, Operation, Outcome, PerMember, Restored, Rule,
+    RunRecord, ServerProcess, Time, words,
+};
+use detsim_results::command;
+
+use super::{Report, responses};
+
+/// More requests than this make no script that anybody wants to read.
+const REQUESTS_MAX: usize = 200;
+/// The script is too slow to need a shorter pause.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// The rules whose violations show in the fields that the script compares. The others rest on
+/// clocks, on the members' internal state, or on other fields.
+const IN_RESPONSES: &[Rule] = {
+    use Rule::*;
+    &[
+        AbortedRead,
+        LostWrite,
+        StaleRead,
+        LostUpdate,
+        UnwrittenValue,
+        WrongReply,
+        WrongRevision,
+        WrongLocalRead,
+        WrongField,
+        NotRefused,
+        Resumable,
+        Ordered,
+        Reliable,
+        Unique,
+        WrongEvent,
+        PrevKv,
+        Filter,
+        CancelReason,
+        WrongAlarms,
+        WrongLeases,
+        WrongOwner,
+        Resurrected,
+        HashMismatch,
+        WrongList,
+        RevisionDecreased,
+    ]
+};
+
+/// Why there is no script, to follow "because".
+type Obstacle = String;
+
+/// Commands, and the time of the run that they stand for.
+struct Event {
+    at: Time,
+    commands: String,
+    /// Whether they wait for something, which takes the place of the time before them.
+    is_wait: bool,
+}
+
+/// The text of the script.
+///
+/// # Errors
+///
+/// If the run has a step that signals and requests cannot take, or responses do not show its bug.
+pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
+    let Report { record, diagnosis: Diagnosis { finding, sentence, .. }, .. } = report;
+    let cannot = steps.iter().filter(|step| step.at <= report.end).find(|it| !is_possible(it));
+    if let Some(Step { statement, .. }) = cannot {
+        return Err(format!("`{statement}` has no equivalent on real processes"));
+    }
+    // A write that is missing only from the log has no later read to show that.
+    let proof_min = if finding.is(Rule::LostWrite) { 2 } else { 1 };
+    if !IN_RESPONSES.iter().any(|rule| finding.is(*rule)) || finding.operations.len() < proof_min {
+        return Err("the responses to requests do not prove this failure".to_owned());
+    }
+    if report.operations.len() > REQUESTS_MAX {
+        let count = report.operations.len();
+        return Err(format!("the run has {count} requests. Shrink it first, with `detsim shrink`"));
+    }
+    let mut events = lives(report)?;
+    for operation in &report.operations {
+        events.extend(requests(report, operation, overlaps(report, &events, operation))?);
+    }
+    events.retain(|event| event.at <= report.end);
+    events.sort_by_key(|event| event.at);
+
+    let sentence = sentence.replace(char::is_control, " ");
+    let mut text = format!("#!/usr/bin/env bash\n# {sentence}\n{}", include_str!("prelude.sh"));
+    for member in record.history.members.indices() {
+        let _ = writeln!(text, "member {}", name(record, member));
+    }
+    let mut clock = Time::ZERO;
+    for Event { at, commands, is_wait } in events {
+        if !is_wait && at.since(clock) >= PAUSE_MIN {
+            let _ = writeln!(text, "sleep {}", words::seconds(at.0 - clock.0, 3));
+        }
+        text.push_str(&commands);
+        clock = at;
+    }
+    let conclusion = command::line(["echo", &format!("Reproduced: {sentence}")]);
+    Ok(format!("{text}\necho\n{conclusion}\nexit 1\n"))
+}
+
+/// Whether the script can do what a statement did. Those that wait or send requests have left their
+/// operations in the history.
+fn is_possible(step: &Step) -> bool {
+    use Action::{Heal, Kill, Pause, Restart, Resume, Start, Stop};
+    match &step.statement {
+        Statement::Option(options) => !options.has("go-variables") && !options.has("tls"),
+        Statement::Do(action) => {
+            matches!(
+                action,
+                Start(_) | Restart(_) | Stop(_) | Kill(_) | Pause(_) | Resume(_) | Heal(_)
+            )
+        }
+        Statement::Configure(_, configuration) => matches!(configuration, Configuration::Flags(_)),
+        Statement::App { .. } | Statement::Import { .. } | Statement::Preload(_) => false,
+        Statement::DefragmentOffline { .. } | Statement::CorruptBackup { .. } => false,
+        Statement::Copy { .. } => false,
+        _ => true,
+    }
+}
+
+/// A member's name as a part of the names of shell variables.
+fn name(record: &RunRecord, member: MemberIndex) -> String {
+    record.history.members[member.0].0.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
+}
+
+/// The starts, signals, restores and elections of the members.
+fn lives(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
+    let record = report.record;
+    let facts = record.history.facts();
+    let mut events = Vec::new();
+    let mut add = |at: Time, member: MemberIndex, command: &str, what: &str| {
+        let name = name(record, member);
+        let commands = format!("say '{name} {what}'\n{}\n", command.replace("{}", &name));
+        let is_wait = ["exited {}", "ready {}", "lead {}"].contains(&command);
+        events.push(Event { at, commands, is_wait });
+    };
+    for shutdown in &facts.processes.shutdowns {
+        add(shutdown.from, shutdown.host, "signal TERM {}", "is asked to stop");
+    }
+    for down in &facts.processes.downtimes {
+        match record.history.exits.iter().any(|it| it.member == down.host && it.at == down.from) {
+            true => add(down.from, down.host, "exited {}", "exits"),
+            false => add(down.from, down.host, "crash {}", "is killed"),
+        }
+    }
+    for change in &facts.processes.data_changes {
+        match change.data {
+            NewData::Wiped => add(change.at, change.host, "rm -rf {}/*", "loses its data"),
+            NewData::Restored => {
+                let restore = restore(record, change.host, change.at)?;
+                add(change.at, change.host, &restore, "is restored from the snapshot");
+            }
+            NewData::Moved | NewData::CopiedFrom(_) => {}
+        }
+    }
+    for process in &record.history.processes {
+        let flags =
+            report.flags(process)?.into_iter().map(|(flag, value)| argument(record, &flag, &value));
+        let flags = flags.collect::<Result<String, Obstacle>>()?;
+        add(process.started, process.member, &format!("start {{}}{flags}"), "starts");
+    }
+    for pause in facts.faults.of_kind(FaultKind::Pause) {
+        for member in &pause.fault.members {
+            add(pause.from, *member, "signal STOP {}", "is paused");
+            add(pause.to, *member, "signal CONT {}", "is resumed");
+        }
+    }
+    for ready in &record.internals.ready {
+        add(ready.at, ready.member, "ready {}", "serves clients");
+    }
+    let leaderships = facts.leaderships(&record.internals.raft);
+    for led in leaderships.iter().filter(|_| record.history.members.len() > 1) {
+        add(led.from, led.member, "lead {}", "is the leader");
+    }
+    Ok(events)
+}
+
+/// The command that restores the snapshot with which a member starts next.
+fn restore(record: &RunRecord, host: MemberIndex, at: Time) -> Result<String, Obstacle> {
+    let history = &record.history;
+    let entering =
+        |cluster: &&Restored| cluster.entered.iter().any(|it| it.0 == host && at <= it.1);
+    let is_next = |next: &&ServerProcess| next.member == host && at <= next.started;
+    let restored =
+        history.restored.iter().find(entering).zip(history.processes.iter().find(is_next));
+    let Some((restored, process)) = restored else { return Ok(String::new()) };
+    let mut command = format!("restore {{}} ../{}.db", restored.saved.0);
+    for flag in ["name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls"] {
+        command +=
+            &process.flag(flag).map_or(Ok(String::new()), |it| argument(record, flag, it))?;
+    }
+    if restored.bumped > 0 {
+        let _ = write!(command, " --bump-revision={} --mark-compacted", restored.bumped);
+    }
+    Ok(format!("{command} --initial-cluster-token=restored-{}", restored.saved.0))
+}
+
+/// A flag as a further line of a command, with the script's URLs in place of the simulated ones.
+///
+/// # Errors
+///
+/// If it could name a file or a host outside the script's own.
+fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obstacle> {
+    // The directories of a member are directly below its own.
+    let value = if name.ends_with("-dir") { &value.replace('/', "_") } else { value };
+    let flag = &format!("--{name}={value}");
+    let word = with_urls(record, flag, |variable| format!("${{{variable}}}"));
+    let rest = with_urls(record, flag, |_| String::new());
+    let is_plain = rest.chars().all(|it| it.is_ascii_alphanumeric() || "-_=,.".contains(it));
+    match is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
+        true => Ok(format!(" \\\n    {word}")),
+        false => Err(format!("`{flag}` needs a file or an address that the script does not have")),
+    }
+}
+
+/// Replaces each default URL of a member by what `with` makes of the variable that holds it.
+fn with_urls(record: &RunRecord, text: &str, with: impl Fn(&str) -> String) -> String {
+    let mut text = text.to_owned();
+    for member in record.history.members.indices() {
+        for (port, kind) in [(2379, "client"), (2380, "peer")] {
+            let url = format!("http://10.0.0.{}:{port}", member.0 + 1);
+            text = text.replace(&url, &with(&format!("{kind}_{}", name(record, member))));
+        }
+    }
+    text
+}
+
+/// Whether anything else happens while an operation is under way.
+fn overlaps(report: &Report<'_>, events: &[Event], operation: &Operation) -> bool {
+    let mut others = report.operations.iter().filter(|other| other.id != operation.id);
+    others.any(|other| !other.precedes(operation) && !operation.precedes(other))
+        || events.iter().any(|it| operation.invoked < it.at && it.at < operation.completed)
+}
+
+/// The commands that send an operation's request, and those that take its response.
+fn requests(
+    report: &Report<'_>,
+    operation: &Operation,
+    overlaps: bool,
+) -> Result<Vec<Event>, Obstacle> {
+    let Report { record, diagnosis, names, .. } = report;
+    let Operation { id, member, invoked, completed, ref call, .. } = *operation;
+    let member = name(record, member);
+    let what = names.replace_ids(&words::call(call)).into_owned();
+    let say = command::line(["say", &format!("{what}, at {member}")]);
+    let is_cited = diagnosis.finding.operations.contains(&id);
+    let summary =
+        responses::summary(&record.history, operation).filter(|_| is_cited || !call.is_read());
+    let is_unknown = matches!(operation.outcome, None | Some(Outcome::Unknown(_)));
+    let is_watch = matches!(call, Call::Watch(_));
+    if is_cited && summary.is_none() && (is_watch || !is_unknown) || operation.login.is_some() {
+        return Err(format!("curl cannot show the response to `{what}`"));
+    }
+    let quoted = |text: &str| with_urls(record, &format!("'{text}'"), |it| format!("'\"${it}\"'"));
+    let expect = summary
+        .map(|words| format!("expect {}\n", quoted(&words.join(" ").replace('\'', "'\\''"))));
+    let sent = |commands: String| Event {
+        at: invoked,
+        commands: format!("{say}\n{commands}\n"),
+        is_wait: false,
+    };
+    let ended = |commands: String, is_wait| {
+        let commands = commands + &expect.unwrap_or_default();
+        // A fault at the same instant came after the response.
+        let at = completed.min(report.end).before(Duration::from_nanos(1)).max(invoked);
+        Event { at, commands, is_wait }
+    };
+    if let Call::Snapshot { .. } = call {
+        let save = format!("etcdctl --endpoints=\"$client_{member}\" snapshot save {}.db", id.0);
+        return Ok(vec![sent(format!("{save} >>{member}.log 2>&1")), ended(String::new(), true)]);
+    }
+    let (path, body) = gateway_request(&convert::shape(call))
+        .filter(|(_, body)| !with_urls(record, body, |_| String::new()).contains("://"))
+        .ok_or_else(|| format!("curl cannot send `{what}`"))?;
+    let body = with_ids(record, &quoted(&body.replace('\'', "\\u0027")), &quoted);
+    let request = format!("{member} {} {body}", path.trim_start_matches("/v3/"));
+    let number = id.0 + 1;
+    Ok(if is_watch {
+        // The watch must be open before the next step, and its events need time to arrive.
+        let sent = sent(format!("send {number} {request}\nsleep 0.2"));
+        vec![sent, ended(format!("sleep 0.5\ncancel {number}\n"), false)]
+    } else if is_unknown || overlaps {
+        let end = if is_unknown { "cancel" } else { "receive" };
+        vec![
+            sent(format!("send {number} {request}")),
+            ended(format!("{end} {number}\n"), !is_unknown),
+        ]
+    } else {
+        vec![sent(format!("request {request}")), ended(String::new(), true)]
+    })
+}
+
+/// Replaces the IDs of simulated members, in a quoted body, by commands that look up the real ones.
+fn with_ids(record: &RunRecord, body: &str, quoted: &impl Fn(&str) -> String) -> String {
+    let lists =
+        record.history.operations.iter().filter_map(|operation| match operation.body()? {
+            Body::Members { members, .. } => Some(members),
+            _ => None,
+        });
+    lists.flatten().fold(body.to_owned(), |body, member| {
+        let url = quoted(member.peer_urls.first().map_or("", String::as_str)).replace("''", "");
+        body.replace(&format!("\"{}\"", member.id), &format!("\"'\"$(id_of {url})\"'\""))
+    })
+}

@@ -387,8 +387,8 @@ impl SandboxWorld {
     pub(super) fn reap(&mut self, member: MemberIndex) -> bool {
         self.trace_memory(member);
         self.read_wal(member);
-        self.observer.ended(member);
         let now = self.now();
+        self.observer.ended(now, member);
         let mut running = self.members[member].running.take();
         running.iter_mut().for_each(|it| it.process.write_back(&self.testbed.kernel));
         self.members[member].log.end_process(now);

@@ -77,7 +77,9 @@ impl Observer {
     }
 
     /// A member's server has ended, so that its disk may get other content.
-    pub fn ended(&mut self, member: MemberIndex) {
+    pub fn ended(&mut self, now: Time, member: MemberIndex) {
+        // A write that was under way has shown in the WAL, but the end of its process may undo it.
+        self.syncs.pop_if(|sync| sync.member == member && sync.at == now);
         member.entry_in(&mut self.hosts).server = None;
     }
 

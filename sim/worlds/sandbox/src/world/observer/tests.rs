@@ -60,6 +60,24 @@ fn a_record_counts_once_it_is_written_whole() {
 }
 
 #[test]
+fn what_a_wal_shows_when_its_process_ends_is_not_taken_for_synced() {
+    let mut kernel = Kernel::new(Settings::new(1));
+    let host = kernel.add_host("disk", |_| LinkQuality::LAN);
+    let disk = kernel.disk(host).mount();
+    disk.create_dir_all("wal").unwrap();
+    disk.create("wal/0.wal").unwrap().set_len(4096).unwrap();
+    let member = MemberIndex(0);
+    let mut observer = Observer::default();
+    observer.started(member, 0, &[]);
+    for (now, count) in [(Time(1), 1), (Time(2), 2)] {
+        disk.overwrite("wal/0.wal", 0, &segment(&[(1, 1, ""), (2, 1, "")][..count]));
+        observer.read_wal(now, member, &disk, "wal");
+    }
+    observer.ended(Time(2), member);
+    assert_eq!(Vec::from_iter(observer.syncs.iter().map(|sync| sync.last)), [(1, 1)]);
+}
+
+#[test]
 fn there_is_no_log_with_a_gap_or_a_fork() {
     assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), [0_u64; 0]);
     assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), [0_u64; 0]);

@@ -182,7 +182,13 @@ fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
 /// Each word after a line's keyword, and each request and comparison of a transaction.
 fn removable(line: &Line) -> Vec<Range<usize>> {
     let words = line.keyword_index() + 1..line.words.len();
-    let mut spans = Vec::from_iter(words.clone().map(|at| at..at + 1));
+    // Without its key or its value, a request would take the next word for that.
+    let is_argument = |at: &usize| {
+        ["put", "get", "delete", "watch"].contains(&line.words[at - 1].as_str())
+            || *at > 1 && line.words[at - 2] == "put"
+    };
+    let mut spans =
+        Vec::from_iter(words.clone().filter(|at| !is_argument(at)).map(|at| at..at + 1));
     if line.keyword() == "txn" {
         let ends_clause = |word: &String| {
             ["if", "then", "else", "and"].contains(&word.as_str()) || word.starts_with("via=")
@@ -255,8 +261,10 @@ fn cancel_opposite(lines: &mut Lines, index: usize) {
 }
 
 /// Removes the words that edits have emptied, these settings, and each mention of these members.
+/// A transaction that has only one request left becomes that request.
 fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&str>) {
     let is_setup = SETUP.contains(&line.keyword());
+    let was_joined = line.keyword() == "txn" && line.words.iter().any(|word| word == "and");
     let mut kept: Vec<String> = Vec::new();
     for mut word in std::mem::take(&mut line.words) {
         let all = items(&word);
@@ -280,6 +288,11 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
         kept.push(word);
     }
     kept.pop_if(|word| word == "and");
+    let joins = |word: &String| ["if", "else", "and"].contains(&word.as_str());
+    let has_request = kept.iter().any(|word| ["put", "get", "delete"].contains(&word.as_str()));
+    if was_joined && has_request && !kept.iter().any(joins) {
+        kept.retain(|word| word != "txn" && word != "then");
+    }
     line.words = kept;
 }
 
@@ -299,7 +312,9 @@ fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
             let (setting, revision) = parts(&line.words[at]);
             let offset = &revision[old.len()..];
             line.words[at] = match new.parse::<i64>() {
-                Ok(first) => format!("{setting}{}", first + offset.parse().unwrap_or(0)),
+                Ok(first) => {
+                    format!("{setting}{}", first.saturating_add(offset.parse().unwrap_or(0)))
+                }
                 Err(_) => format!("{setting}{new}{offset}"),
             };
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use detsim_language::Vocabulary;
 use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement, Target};
-use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Time, TxnOp, Verdict};
+use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Severity, Time, TxnOp};
 
 use super::lines::{Lines, Role, digest};
 use super::requests::{Writer, branches, is_rewritten};
@@ -332,10 +332,10 @@ impl<'a> Evidence<'a> {
     /// safety, only the checkers that found something remain. A run then ends with its last line,
     /// and does not wait for the cluster to recover.
     fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
-        let found = BTreeSet::from_iter(self.record.findings.iter().map(|it| &it.checker));
+        let found = self.record.findings.iter().filter(|it| it.severity == Severity::Safety);
+        let found = BTreeSet::from_iter(found.map(|finding| &finding.checker));
         let found = found.into_iter().filter(|it| self.vocabulary.checkers.contains(&it.as_str()));
-        let checkers =
-            Vec::from_iter(found.filter(|_| self.record.verdict == Verdict::Safety).cloned());
+        let checkers = Vec::from_iter(found.cloned());
         statements.retain(|(statement, _)| !is_for_judge(statement));
         let checks = self.steps.iter().map(|step| &step.statement).filter(|it| is_for_judge(it));
         statements.extend(checks.map(|check| match check {

@@ -197,11 +197,12 @@ impl Lines {
         }
     }
 
-    /// A copy in which all stalls are at these lines of source, and nowhere else.
+    /// A copy in which all stalls are at these lines of source, and nowhere else. Without any such
+    /// line, they stay as they are.
     pub fn stalling_at(&self, places: &[String]) -> Lines {
         let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
         let mut lines = self.clone();
-        for words in lines.stalls() {
+        for words in lines.stalls().filter(|_| !places.is_empty()) {
             words.retain(|word| !word.contains('=') || word.starts_with("longest="));
             words.push(format!("places=\"{}\"", sorted.join(",")));
         }

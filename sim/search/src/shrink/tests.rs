@@ -131,8 +131,10 @@ fn a_removed_line_takes_along_what_would_be_wrong_without_it() {
 #[test]
 fn a_transaction_loses_single_requests() {
     let text = "cluster n1\nstart all\ntxn then get a and put b 1 and get c and delete d via=n1\n";
-    let text = shrunk(text, &mut needing(&["txn", "put b 1", "get c"])).script.to_string();
-    assert!(text.ends_with("\ntxn then put b 1 and get c\n"), "{text}");
+    let small = |needed| shrunk(text, &mut needing(needed)).script.to_string();
+    assert!(small(&["put b", "get c"]).ends_with("\ntxn then put b 1 and get c\n"));
+    assert!(small(&["put b"]).ends_with("\nput b 1\n"));
+    assert!(small(&["start all", "txn"]).contains("\ntxn then "));
 }
 
 #[test]

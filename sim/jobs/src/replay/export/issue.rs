@@ -19,12 +19,6 @@ const STALL: &str = "detsim: thread";
 /// The text of the report. `reproduction` is a paragraph on the script, or on why there is none.
 pub fn write(report: &Report<'_>, reproduction: &str) -> String {
     let Report { record, diagnosis, .. } = report;
-    let findings = story::findings(record, Detail::Verbose);
-    let proof = findings
-        .lines()
-        .skip_while(|line| !line.starts_with(' '))
-        .take_while(|line| line.starts_with(' '));
-    let proof = String::from_iter(proof.map(|line| words::cut(line.trim(), 400) + "\n"));
     let known =
         String::from_iter(defect_lines(record).iter().map(|line| format!("* The run {line}.\n")));
     format!(
@@ -32,11 +26,7 @@ pub fn write(report: &Report<'_>, reproduction: &str) -> String {
 
 ### What happened?
 
-{sentence} These operations prove it. `rev` is the revision in the header of a response, and `@` \
-precedes a key's modification revision.
-
-```text
-{proof}```
+{sentence}{proof}
 
 ### What did you expect to happen?
 
@@ -72,12 +62,28 @@ These lines are from the simulated run, where `ts` counts seconds from its start
 {logs}```
 ",
         sentence = diagnosis.sentence,
+        proof = proof(record),
         guarantee = guarantee(report),
         steps = steps(report),
         plan = plan(record),
         version = tested(record).join(" and "),
         flags = flags(report),
         logs = logs(report),
+    )
+}
+
+/// The checker's explanation and the operations that it cites, if it has any.
+fn proof(record: &RunRecord) -> String {
+    let findings = story::findings(record, Detail::Verbose);
+    let lines = findings.lines().skip_while(|line| !line.starts_with(' '));
+    let lines = lines.take_while(|line| line.starts_with(' '));
+    let proof = String::from_iter(lines.map(|line| words::cut(line.trim(), 400) + "\n"));
+    if proof.is_empty() {
+        return proof;
+    }
+    format!(
+        " Here is the evidence, in which `rev` is the revision in the header of a response, and `@` \
+         precedes a key's modification revision:\n\n```text\n{proof}```"
     )
 }
 
@@ -100,6 +106,7 @@ fn guarantee(report: &Report<'_>) -> String {
                 .to_owned()
         }
         Authority::Cluster(_) => "how etcd's clusters are documented or seen to work".to_owned(),
+        Authority::User => "the scenario below".to_owned(),
         other => other.to_string(),
     };
     format!(

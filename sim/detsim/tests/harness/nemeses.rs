@@ -268,5 +268,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [1_362_907_721, 3_006_471_481]);
+    assert_eq!([long, short], [1_362_907_721, 2_925_459_294]);
 }

@@ -201,7 +201,7 @@ fn operations_round_trip() {
         "put k v via=n1",
         "put k v size=64KB",
         "put \"a=b\" \"two words\" lease=7 prev-kv via=leader timeout=2s; expect unknown",
-        "get k prefix serializable rev=4 limit=10 via=n2; expect count=3 revision=4",
+        "get k prefix rev=4 serializable limit=10 via=n2; expect count=3 revision=4",
         "get a to=z count-only; expect none",
         "get k prefix keys-only sort=mod descending min-mod=3 max-mod=9; expect keys=c,b",
         "txn if version k = 0 then ( txn then put k a and get k ) and get k",

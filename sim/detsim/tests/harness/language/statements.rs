@@ -12,7 +12,9 @@ fn check(statement: &str) {
     );
     let above = match begins {
         true => "",
-        false => "cluster n1 n2 n3\nmember n4\nsave monday\nwatch k as=w\nauthority ca\n",
+        false => {
+            "cluster n1 n2 n3\nmember n4\nsave monday\nput k v as=first\nwatch k as=w\nauthority ca\n"
+        }
     };
     let (statement, below) = match statement.split(' ').next() {
         Some("at") => (statement, "\nrun 5s"),

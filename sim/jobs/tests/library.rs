@@ -174,7 +174,7 @@ fn a_bug_report_has_a_script_only_if_that_can_take_each_step() {
     assert!(exported.reproduction.contains("was not tried") && !exported.is_sensitive);
     let [issue, script] = &exported.files[..] else { panic!("{exported:?}") };
     let issue = std::fs::read_to_string(issue).unwrap();
-    assert!(issue.contains("sends `put k = v` to n1") && issue.contains("wiped"), "{issue}");
+    assert!(issue.contains("sends `` put k = v `` to n1") && issue.contains("wiped"), "{issue}");
     assert!(!issue.contains(&*files.path("").to_string_lossy()), "{issue}");
     let script = std::fs::read_to_string(script).unwrap();
     assert!(script.contains("\nrm -rf n1/*\n") && !script.contains("10.0.0."), "{script}");

@@ -19,8 +19,8 @@ use crate::output;
 /// How many stacks of each host are printed without `--verbose`.
 const STACKS: usize = 8;
 
-const SENSITIVE: &str = "A member crashed or hung, which an attacker may be able to use. Do not \
-                         publish this report: send it privately to security@etcd.io.";
+const SENSITIVE: &str = "A member exited unexpectedly or hung, which an attacker may be able to use. \
+                         Unless its settings were wrong, report this privately to security@etcd.io.";
 
 /// The options of a plain replay, which a report or a comparison does not have.
 const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];

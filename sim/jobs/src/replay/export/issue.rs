@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use detsim::language::ast::Statement;
 use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
 use detsim_reports::story::{self, Detail, Story, Topic};
 use detsim_results::run_summary::{defect_lines, tested};
@@ -40,10 +41,10 @@ pub fn write(report: &Report<'_>, reproduction: &str) -> String {
 ### Anything else we need to know?
 
 {known}* detsim, a deterministic simulator, found this. With it, `detsim replay FILE` repeats the run \
-from this file:
+from the scenario below. It adds a few requests of its own, such as reads of `detsim-probe`.
 
 ```text
-{plan}```
+{scenario}```
 
 ### Etcd version
 
@@ -65,7 +66,7 @@ These lines are from the simulated run, where `ts` counts seconds from its start
         proof = proof(record),
         guarantee = guarantee(report),
         steps = steps(report),
-        plan = plan(record),
+        scenario = scenario(report),
         version = tested(record).join(" and "),
         flags = flags(report),
         logs = logs(report),
@@ -87,13 +88,17 @@ fn proof(record: &RunRecord) -> String {
     )
 }
 
-/// The run's script, without the comments that may name files of this machine.
-fn plan(record: &RunRecord) -> String {
-    let statements = record.plan.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let servers = record.environment.iter().flat_map(|environment| &environment.servers);
-    let header = servers.map(|server| format!("# Server: {}\n", server.release()));
-    let world = record.environment.iter().map(|it| format!("# World: {}\n", it.world));
-    world.chain(header).chain(statements.map(|line| format!("{line}\n"))).collect()
+/// The run's scenario with its seed, without the comments, which may name files of this machine.
+fn scenario(Report { record, script, .. }: &Report<'_>) -> String {
+    let mut text = String::new();
+    if let Some(environment) = &record.environment {
+        let _ = writeln!(text, "# World: {}", environment.world);
+        text.extend(environment.servers.iter().map(|it| format!("# Server: {}\n", it.release())));
+    }
+    let _ = writeln!(text, "seed {}", record.seed);
+    let statements = script.statements().filter(|(_, it)| !matches!(it, Statement::Seed(_)));
+    text.extend(statements.map(|(_, statement)| format!("{statement}\n")));
+    text
 }
 
 fn guarantee(report: &Report<'_>) -> String {
@@ -129,8 +134,10 @@ fn steps(report: &Report<'_>) -> String {
             let member = record.target(operation).unwrap_or_default();
             let call = words::cut(&words::call(&operation.call), 200);
             let outcome = words::cut(&words::outcome(operation), 200);
-            let text =
-                format!("op {} sends `{call}` to {member}, and gets `{outcome}`", operation.id.0);
+            let text = format!(
+                "op {} sends `` {call} `` to {member}, and gets `` {outcome} ``",
+                operation.id.0
+            );
             steps.push((operation.invoked.0, names.replace_ids(&text).into_owned()));
         }
     }

@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use detsim::language::Script;
 use detsim::timeline;
 use detsim::world::Launch;
 use detsim::world::options::Options;
@@ -33,13 +34,15 @@ pub struct Exported {
     pub files: Vec<PathBuf>,
     /// A sentence on how often the script has shown the bug, or on why there is none.
     pub reproduction: String,
-    /// Whether a member crashed or hung, which others could use for an attack.
+    /// Whether a member exited unexpectedly or hung, which others could use for an attack.
     pub is_sensitive: bool,
 }
 
 /// What the report and the script are written from.
 struct Report<'a> {
     record: &'a RunRecord,
+    /// The scenario as the user has it.
+    script: &'a Script,
     diagnosis: Diagnosis<'a>,
     names: Names,
     /// When the last operation of the proof ended.
@@ -94,6 +97,7 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     };
     let report = Report {
         record,
+        script: &named.loaded.script,
         names: Names::of(record),
         end: cited.map(|it| it.completed.min(record.history.ended)).fold(last, Time::max),
         operations: history.iter().filter(is_step).collect(),
@@ -128,19 +132,25 @@ fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Resu
         return Ok("`reproduce.sh` was not tried, because the run had no real server.".to_owned());
     };
     context.monitor.note(&format!("running {} {RUNS} times on loopback", shown(script)));
-    let mut shown = 0;
+    let mut sightings = 0;
+    let mut obstacles = Vec::new();
     for _ in 0..RUNS {
         let mut command = Command::new("bash");
         command.arg(script).env("ETCD", &server.program).env_remove("PORT");
         let output = command.output().map_err(fail)?;
-        if !matches!(output.status.code(), Some(0 | 1)) {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            context.monitor.note(errors.lines().next().unwrap_or("the script was interrupted"));
+        let errors = String::from_utf8_lossy(&output.stderr);
+        match output.status.code() {
+            Some(0) => {}
+            Some(1) => sightings += 1,
+            Some(125) => obstacles.push(errors.lines().next().unwrap_or_default().to_owned()),
+            _ => return Err(Usage(format!("{} was interrupted: {errors}", shown(script)))),
         }
-        shown += usize::from(output.status.code() == Some(1));
     }
+    let unfinished = obstacles.first().map_or(String::new(), |obstacle| {
+        format!(" In {} of them, it stopped early with \"{obstacle}\"", obstacles.len())
+    });
     Ok(format!(
-        "`reproduce.sh` showed the bug in {shown} of {RUNS} runs on real processes of {}.",
+        "`reproduce.sh` showed the bug in {sightings} of {RUNS} runs on real processes of {}.{unfinished}",
         server.version
     ))
 }

@@ -43,7 +43,8 @@ start() {
     printf -v "pid_$1" %d $!
 }
 restore() {
-    (cd "$1" && etcdutl snapshot restore "${@:2}") >>"$1.log" 2>&1 || give_up "A restore failed."
+    (cd "$1" && rm -rf ./* && etcdutl snapshot restore "${@:2}") >>"$1.log" 2>&1 ||
+        give_up "A restore failed."
 }
 signal() { kill "-$1" "$(pid "$2")"; }
 exited() { wait "$(pid "$1")" 2>/dev/null; }
@@ -118,7 +119,8 @@ summary() {
 expect() {
     local found
     found=$(summary | paste -sd' ' -)
-    echo "  ${found:-no response}"
+    [ -n "$found" ] || give_up "A member did not respond."
+    echo "  $found"
     [ "$found" != "$*" ] || return 0
     printf '\nNot reproduced: in the run with the bug, that response was\n  %s\n' "$*"
     exit 0

@@ -148,6 +148,11 @@ fn lives(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         let is_wait = ["exited {}", "ready {}", "lead {}"].contains(&command);
         events.push(Event { at, commands, is_wait });
     };
+    // Events at the same instant stay in this order.
+    let pauses = || facts.faults.of_kind(FaultKind::Pause);
+    let paused =
+        || pauses().flat_map(|it| it.fault.members.iter().map(move |member| (it, *member)));
+    paused().for_each(|(pause, member)| add(pause.to, member, "signal CONT {}", "is resumed"));
     for shutdown in &facts.processes.shutdowns {
         add(shutdown.from, shutdown.host, "signal TERM {}", "is asked to stop");
     }
@@ -173,12 +178,7 @@ fn lives(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         let flags = flags.collect::<Result<String, Obstacle>>()?;
         add(process.started, process.member, &format!("start {{}}{flags}"), "starts");
     }
-    for pause in facts.faults.of_kind(FaultKind::Pause) {
-        for member in &pause.fault.members {
-            add(pause.from, *member, "signal STOP {}", "is paused");
-            add(pause.to, *member, "signal CONT {}", "is resumed");
-        }
-    }
+    paused().for_each(|(pause, member)| add(pause.from, member, "signal STOP {}", "is paused"));
     for ready in &record.internals.ready {
         add(ready.at, ready.member, "ready {}", "serves clients");
     }
@@ -216,14 +216,14 @@ fn restore(record: &RunRecord, host: MemberIndex, at: Time) -> Result<String, Ob
 /// If it could name a file or a host outside the script's own.
 fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obstacle> {
     // The directories of a member are directly below its own.
-    let value = if name.ends_with("-dir") { &value.replace('/', "_") } else { value };
-    let flag = &format!("--{name}={value}");
+    let own = if name.ends_with("-dir") { &value.replace('/', "_") } else { value };
+    let flag = &format!("--{name}={own}");
     let word = with_urls(record, flag, |variable| format!("${{{variable}}}"));
     let rest = with_urls(record, flag, |_| String::new());
     let is_plain = rest.chars().all(|it| it.is_ascii_alphanumeric() || "-_=,.".contains(it));
     match is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
         true => Ok(format!(" \\\n    {word}")),
-        false => Err(format!("`{flag}` needs a file or an address that the script does not have")),
+        false => Err(format!("`--{name}={value}` needs a file or an address of its own")),
     }
 }
 

@@ -123,7 +123,7 @@ pub fn shrink(
         let small = shrink_run(scenario, record, &Choice::default(), each, context.workers())?;
         seconds.push(began.elapsed().as_secs());
         let Shrunk { script, record, ingredients, .. } = small;
-        lines.push(script.statements().count() as u64);
+        lines.push(script.lines.iter().filter(|line| line.statement.is_some()).count() as u64);
         let without = sound(&scenario.with_script(script))?;
         let is_silent = simulate(&without, record.seed).verdict == Verdict::Passed;
         strays += u64::from(!is_silent);

@@ -26,8 +26,9 @@ use crate::check::support::replay::compactions;
 type Excuse = fn(&Health<'_>, &Unmet<'_>) -> Option<Waiver>;
 
 /// The first row that applies is counted.
-const EXCUSES: [Excuse; 19] = [
+const EXCUSES: [Excuse; 20] = [
     impairment,
+    impaired_leader,
     impaired_answer,
     lost_connection,
     dead_stream,
@@ -77,6 +78,19 @@ fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         Some(allowed) if health.healthy_for(member, needs, (from, allowed)) < until => None,
         _ => health.excuse(member, needs, (from, until)),
     }
+}
+
+/// A follower passes these lease requests to its leader, which first applies its whole log. A leader
+/// that is behind after a fault fails them, although its followers already serve writes.
+fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
+    let &Unmet { operation, from, until, .. } = unmet;
+    let is_forwarded =
+        matches!(operation.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
+    if !is_forwarded || unmet.rule != Rule::NotServing || is_after_recovery(health, operation) {
+        return None;
+    }
+    let leader = health.leaderships.iter().rfind(|it| it.from <= from)?.member;
+    health.excuse(leader, Needs::Member, (from, until))
 }
 
 /// Whether a request went unserved that was sent when recovery was due, and ended before any fault.

@@ -2,14 +2,14 @@
 //! end at its bound. `scenarios/exemptions` does the same for the others.
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, MemberIndex, Outcome,
-    RaftState, Ready, Watch, WatchMessage,
+    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, FaultKind, MemberIndex,
+    Outcome, RaftState, Ready, Watch, WatchMessage,
 };
 use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
 
 use super::responsiveness::tests::led;
-use crate::check::tests::script::{Script, get, put, us};
+use crate::check::tests::script::{Script, begins, ends, get, put, us};
 use crate::check::{self, Checker, Selection};
 
 /// A second, in the microseconds of a script.
@@ -43,6 +43,19 @@ fn a_busy_harness_excuses_the_timeouts_that_it_overlaps() {
         let read = script.invoke(30 * S, get("a"));
         script.fail(read, 32 * S, TIMED_OUT);
         script.history.harness_busy.push((us(at), us(at + 1)));
+    });
+}
+
+#[test]
+fn a_stalled_leader_excuses_forwarded_lease_requests_until_it_serves_again() {
+    check(Exemption::SlowProcessor, 35 * S, 30 * S + 10, |script, at| {
+        script.nemesis_event(29 * S, 0, &[begins(1, FaultKind::Stall, 0)]);
+        script.nemesis_event(30 * S, 0, &[ends(1)]);
+        let write = script.invoke_at(1, 30 * S + 1, put("a", "1"));
+        script.answer(write, 30 * S + 2, 2, Body::Put { prev_kv: None });
+        let asked = script.invoke_at(1, 30 * S + 20, Call::LeaseTimeToLive { id: 7, keys: false });
+        script.fail(asked, 33 * S, TIMED_OUT);
+        script.put(at, at + 1, "a", "2", 3);
     });
 }
 

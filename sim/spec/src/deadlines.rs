@@ -251,6 +251,13 @@ impl Bounds {
         TIMER_DELAY + self.election() + self.rewrite() + self.connection_busy()
     }
 
+    /// How long a watcher takes to catch up with so many revisions. etcd's `syncWatchersLoop` gives
+    /// it one batch every 100 ms.
+    pub fn watch_catch_up(&self, revisions: i64) -> Duration {
+        let batches = revisions.max(0) as u64 / self.settings.watch_batch_revisions.max(1);
+        Duration::from_millis(100 * batches)
+    }
+
     /// How much longer a proposal that was lost takes: it has to time out, and a round already
     /// counts the timeout's two elections.
     pub fn lost_proposal(&self) -> Duration {

@@ -64,9 +64,11 @@ impl<'a> Silences<'a> {
                 require(Rule::Undelivered, since, health.history.recovery_within(until), &owed);
             }
         }
-        if watch.request_progress_ms > 0 && state.next().is_some() {
-            // A member ignores a request while any watcher of the stream is behind.
-            let allowed = silence + Duration::from_millis(watch.request_progress_ms) * 2;
+        if let Some(next) = state.next().filter(|_| watch.request_progress_ms > 0) {
+            // A member ignores a request while any watcher of the stream is behind. A watcher whose
+            // filters drop all events catches up in silence.
+            let catch_up = health.bounds.watch_catch_up(health.acknowledged().by(until) - next);
+            let allowed = silence + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
             require(
                 Rule::ProgressUnanswered,
                 response,

@@ -396,6 +396,16 @@ fn progress_requests_must_be_answered() {
     let asking = Watch { request_progress_ms: 100, ..all() };
     let report = watch(script.clone(), asking.clone(), with_created(batches()));
     assert_eq!(rules(report), ["progress-unanswered"]);
+    let mut behind = script.clone();
+    for revision in 7..300 {
+        behind.put(100 + 2 * revision, 101 + 2 * revision, "z", "1", revision as i64);
+    }
+    for (revisions, rule) in [(1, None), (1_000, Some("progress-unanswered"))] {
+        behind.history.settings.watch_batch_revisions = revisions;
+        let filtered = Watch { start_revision: 1, no_put: true, no_delete: true, ..asking.clone() };
+        let report = watch(behind.clone(), filtered, with_created(Vec::new()));
+        assert_eq!(rules(report), Vec::from_iter(rule), "batches of {revisions}");
+    }
     let mut shared = script.clone();
     let ahead = shared.invoke(6, Call::Watch(Watch { start_revision: 100, stream: 1, ..all() }));
     shared.watched(ahead, 100, with_created(Vec::new()).remove(0));

@@ -1,4 +1,6 @@
 //! Handwritten watches: a valid one, and a violation of each guarantee.
+//!
+//! Long because each guarantee has its own cases, on one small store.
 
 use detsim_record::{
     Blob, Body, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
@@ -311,6 +313,22 @@ fn a_watch_may_start_before_its_created_revision() {
     };
     assert_eq!(from_now(25), Vec::<String>::new());
     assert_eq!(from_now(35), ["resumable"; 3]);
+}
+
+#[test]
+fn a_watch_from_now_may_report_progress_from_before_its_creation_if_it_starts_there() {
+    let found = |requested: u64, rest: &[WatchMessage]| {
+        let mut script = store();
+        let op = script.invoke(requested, Call::Watch(Watch { start_revision: 0, ..all() }));
+        for (at, message) in (60..).zip([created(5), reported(3)].iter().chain(rest)) {
+            script.watched(op, at, message.clone());
+        }
+        let timeline = linearizability::check(&script.history, None, 100_000).timeline;
+        rules(check(&script.history, None, timeline.as_ref()))
+    };
+    assert_eq!(found(25, &batches()[2..]), [""; 0]);
+    assert_eq!(found(35, &[]), ["bookmarkable"], "its member had already reported revision 4");
+    assert!(!found(25, &batches()[4..]).is_empty(), "it has skipped revisions 4 and 5");
 }
 
 #[test]

@@ -525,6 +525,9 @@ impl<'a> WatchState<'a> {
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
+        if !may_be_overtaken {
+            self.begins_earlier(reported + 1);
+        }
         if reported + 1 < self.first && !may_be_overtaken {
             let text = format!(
                 "a progress notification has revision {reported}, but the watch starts at revision \

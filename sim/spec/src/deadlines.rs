@@ -25,6 +25,8 @@ pub const IN_FLIGHT: Duration = Duration::from_secs(10);
 pub const RETRANSMISSION: Duration = Duration::from_millis(400);
 /// How long peers take to replace a dead stream: etcd's read timeout, and a second to dial.
 pub const REDIAL: Duration = Duration::from_secs(6);
+/// How long etcd waits before it asks again for a read index. Later reads wait behind a lost one.
+pub const READ_INDEX_RETRY: Duration = Duration::from_millis(500);
 /// The resolution of a member's clock readings.
 pub const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 /// How late a timer may fire: at the member's first step after its deadline.

@@ -8,7 +8,7 @@ use detsim_record::{
     MemberIndex, OpId, Outcome, PerMember, Time, Waiver,
 };
 
-use detsim_spec::deadlines::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
+use detsim_spec::deadlines::{IN_FLIGHT, READ_INDEX_RETRY, REDIAL, RETRANSMISSION, stop};
 
 /// What a window covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -164,7 +164,7 @@ fn instantaneous(history: &History, windows: &mut Vec<Window>) {
         for &link in &fault.links {
             match (fault.kind, link) {
                 (FaultKind::Connection, (Some(_), Some(_))) => {
-                    add(Exemption::ConnectionLoss, link, at, Duration::ZERO);
+                    add(Exemption::ConnectionLoss, link, at, READ_INDEX_RETRY);
                 }
                 (FaultKind::HalfOpen, (Some(_), Some(_))) => {
                     add(Exemption::ConnectionLoss, link, at, REDIAL);

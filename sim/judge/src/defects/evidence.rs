@@ -317,8 +317,8 @@ impl<'a> Case<'a> {
         )
     }
 
-    /// Whether the watch's member installed a snapshot while it was open. A member logs that when
-    /// it has finished, after its watchers have noticed. Where installs are not recorded, a fault
+    /// Whether the watch's member installed a snapshot while it was open. A member logs that
+    /// after its watchers may have noticed. Where installs are not recorded, a fault
     /// must have let it fall behind.
     pub fn watch_saw_a_snapshot(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };

@@ -341,6 +341,8 @@ impl SandboxWorld {
                 monitor.changed(&mut self.testbed.kernel);
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
+            } else if line.contains("\"restored mvcc store\"") {
+                // Clients see a snapshot from here on, long before a slow member has finished.
                 self.observer.installed(now, member);
             } else if log::is_own_removal(&line) {
                 monitor.seen.is_removed = true;

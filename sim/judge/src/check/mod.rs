@@ -19,7 +19,7 @@ mod stores;
 pub(crate) mod support;
 #[cfg(test)]
 pub(crate) mod tests;
-mod white_box;
+pub(crate) mod white_box;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

@@ -136,6 +136,24 @@ impl<'a> Case<'a> {
             })
     }
 
+    /// Whether a leader that lacked a committed entry was elected by a member that had that entry,
+    /// and that had restarted with a longer, overwritten tail in its WAL.
+    pub fn revived_entries_decided_an_election(&self) -> bool {
+        let syncs = &self.run.internals.syncs;
+        self.leaderships().iter().any(|leader| {
+            let earlier = || syncs.iter().take_while(|sync| sync.at <= leader.from);
+            let own = earlier().filter(|sync| sync.member == leader.member).last();
+            earlier().filter(|sync| sync.vote == (leader.term, leader.identity)).any(|voter| {
+                let tails = earlier().filter(|it| it.member == voter.member);
+                let tail = tails.filter(|it| it.last.1 > voter.last.1).last();
+                let mut starts = self.facts().processes.starts(voter.member);
+                own.is_some_and(|own| own.last < voter.last && own.commit < voter.commit)
+                    && tail.is_some_and(|tail| starts.any(|at| (tail.at..voter.at).contains(&at)))
+                    && self.is_affected(voter.member, voter.at)
+            })
+        })
+    }
+
     /// Whether a leader was held up by a fault until it was replaced, at some time between `since`
     /// and the finding.
     fn was_leader_replaced(&self, since: Time) -> bool {

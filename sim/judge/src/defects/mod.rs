@@ -30,6 +30,7 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
         let is_symptom = match symptoms {
             Symptoms::Rules(rules) => rules.iter().any(|rule| finding.is(*rule)),
             Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
+            Symptoms::Anything => true,
         };
         if !is_symptom || !has_evidence(&Case { run, finding, defect, data }) {
             return None;

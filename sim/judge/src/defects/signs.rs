@@ -13,6 +13,8 @@ use crate::defects::Checker;
 pub(super) enum Symptoms {
     Rules(&'static [Rule]),
     Checkers(&'static [Checker]),
+    /// The defect breaks Raft itself.
+    Anything,
 }
 
 /// The checkers that see a member's data go wrong, each for the workloads that it reads.
@@ -70,6 +72,7 @@ pub(super) const SIGNS: &[Sign] = &[
     ("22209", Rules(&[Rule::WrongReply, Rule::WrongLocalRead]), |case| {
         case.only_lacks_leases_of_keys_only_ranges()
     }),
+    ("22442", Symptoms::Anything, |case| case.revived_entries_decided_an_election()),
     ("snapshot-rename", WRONG_DATA, |case| case.lost_power_after_a_snapshot()),
     ("overtaken-progress", Rules(&[Rule::OvertakenProgress]), |case| {
         case.stream_requests_progress()

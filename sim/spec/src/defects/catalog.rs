@@ -170,6 +170,14 @@ pub const DEFECTS: &[Defect] = &[
         workaround: Some(Avoid("keys-only")),
     },
     Defect {
+        name: "22442",
+        what: "overwritten entries come back from the WAL at a restart, so a member can elect a \
+               leader that lacks committed entries (etcd-io/etcd#22442)",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+    },
+    Defect {
         name: "snapshot-rename",
         what: "a member that loses power soon after it has installed a snapshot comes back with \
                its old data, and serves that as current",

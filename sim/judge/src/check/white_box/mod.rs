@@ -3,6 +3,6 @@
 pub(super) mod flags;
 pub(super) mod log;
 pub(super) mod membership;
-pub(super) mod raft;
+pub(crate) mod raft;
 pub(super) mod replicas;
 pub(super) mod resources;

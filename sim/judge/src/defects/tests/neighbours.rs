@@ -6,12 +6,14 @@
 use detsim_record::{
     AuthCall, Blob, Body, Call, Command, ConcurrencyCall, Contender, Event, ExitCause, FaultEvent,
     FaultKind, KeyValue, MemberEntry, MemberIndex, MembershipChange, Metrics, OpId, ProcessExit,
-    Put, RaftRole, RaftState, Range, RangeReply, Txn, TxnOp, Verdict, Watch, WatchMessage,
+    Put, RaftRole, RaftState, Range, RangeReply, Time, Txn, TxnOp, Verdict, WalSync, Watch,
+    WatchMessage,
 };
 use detsim_spec::model::Refusal;
 
 use super::{S, judged};
 use crate::check::tests::script::{Script, begins, ends, follower, found_one, kv, put, us};
+use crate::check::white_box::raft::tests::elected_with;
 use crate::defects::{DEFECTS, SIGNS};
 
 /// Requires that the first script shows this defect, and that it explains none of the others.
@@ -100,6 +102,24 @@ fn a_leader_revokes_when_it_wakes_up_and_since_its_guard_not_after_a_hang() {
     ];
     only_first("15247", ("3.7.5", "leases"), scripts);
     only_first("15247", ("3.5.12", "leases"), [hung()]);
+}
+
+#[test]
+fn only_a_restart_with_an_overwritten_tail_explains_a_leader_without_committed_entries() {
+    let script = |tail: u64, restarted: u64| {
+        let mut script = elected_with(1, true, [0, 0]);
+        let syncs = &mut script.internals.syncs;
+        syncs[0].last = (2, 4);
+        syncs[1..].iter_mut().for_each(|sync| sync.commit = 5);
+        syncs.insert(
+            1,
+            WalSync { at: Time(2), vote: (1, 0), last: (1, tail), commit: 3, ..syncs[1] },
+        );
+        script.nemesis_event(0, 1, &[FaultEvent::Started(MemberIndex(1))]);
+        script.history.nemesis_events[0].at = Time(restarted);
+        script
+    };
+    only_first("22442", ("3.7.5", "raft"), [script(9, 3), script(3, 3), script(9, 1)]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ mod promises;
 mod quorums;
 mod synced;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +45,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             "role changes",
         );
         report.summarize(Rule::ElectionQuorum, "elections checked against the WALs of a quorum");
+        report.summarize(Rule::LeaderCompleteness, "new leaders' WALs checked for completeness");
         report.summarize(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
         report.not_checked(
             "votes, commit indices and raft logs, except what the members have synced: \

@@ -62,6 +62,7 @@ impl Raft<'_> {
             let cluster = Cluster { log, voters, syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
                 self.votes_synced(&cluster, leader);
+                self.log_is_complete(&cluster, leader);
             }
             self.entries_synced(&cluster);
         }
@@ -128,6 +129,32 @@ impl Raft<'_> {
                 "{name} becomes leader of term {term}, but {too_few} have synced a vote for it"
             );
             self.violate(Rule::ElectionQuorum, vec![member], at, text);
+        }
+    }
+
+    /// A new leader's WAL has the last entry that any WAL calls committed (section 5.4.1).
+    fn log_is_complete(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
+        let &RaftState { at, member, term, .. } = leader;
+        let earlier = cluster.syncs.iter().take_while(|sync| sync.at <= at);
+        let Some(own) = earlier.clone().filter(|sync| sync.member == member).last() else { return };
+        // A member that was paused may count its votes after a later leader has committed more.
+        let commit = earlier.filter(|sync| sync.vote.0 <= term).map(|sync| sync.commit).max();
+        let Some(entry) = cluster.log.iter().find(|entry| Some(entry.index) == commit) else {
+            return;
+        };
+        // A snapshot raises the commit index of a WAL, but not its last entry.
+        let is_complete = entry.index <= own.commit || (entry.term, entry.index) <= own.last;
+        let is_owed = !self.history.has_lost_quorum_data(Time::ZERO, at);
+        self.report.count(&[Rule::LeaderCompleteness], is_owed.into());
+        if is_owed && !is_complete {
+            let (last_term, last_index) = own.last;
+            let text = format!(
+                "{} becomes leader of term {term} with a log that ends at entry {last_index} of \
+                 term {last_term}, although entry {} was committed",
+                self.name(member),
+                entry.index
+            );
+            self.violate(Rule::LeaderCompleteness, vec![member], at, text);
         }
     }
 

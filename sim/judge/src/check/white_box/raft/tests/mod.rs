@@ -5,6 +5,7 @@ mod facts;
 use detsim_record::{Command, Committed, MemberEntry, MemberName, VoteSent, WalSync};
 
 use super::*;
+use crate::check::tests::script::Script;
 
 fn state(at: u64, member: usize, term: u64, role: RaftRole) -> RaftState {
     RaftState {
@@ -176,7 +177,12 @@ fn a_promoted_learner_has_a_non_empty_log() {
 /// sync. The leader is always in time. The helper's vote and its entry are late by so much. The
 /// last change of members only updates a URL.
 fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
-    let mut script = crate::check::tests::script::Script::new();
+    let script = elected_with(helper, is_fourth_learner, late);
+    check(&script.history, Some(&script.internals)).findings.into_iter().map(|it| it.rule).collect()
+}
+
+pub(crate) fn elected_with(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Script {
+    let mut script = Script::new();
     let op = script.put(10, 20, "k", "v", 2);
     let put = &script.history.operations[0];
     let add = |index: u64| {
@@ -204,14 +210,29 @@ fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<
         last,
         commit: 3,
     });
-    let internals = Internals {
+    script.internals = Internals {
         committed: log,
         raft: vec![state(4, helper, 3, RaftRole::Follower), state(5, 0, 3, RaftRole::Leader)],
         syncs: syncs.into(),
         is_inferred: true,
         ..Internals::default()
     };
-    check(&script.history, Some(&internals)).findings.into_iter().map(|it| it.rule).collect()
+    script
+}
+
+#[test]
+fn a_real_leader_has_the_last_committed_entry_in_its_log_or_its_snapshot() {
+    let violated = |last, commit| {
+        let mut script = elected_with(1, true, [0, 0]);
+        script.internals.syncs.iter_mut().for_each(|sync| sync.commit = 5);
+        script.internals.syncs[0] = WalSync { last, commit, ..script.internals.syncs[0] };
+        let findings = check(&script.history, Some(&script.internals)).findings;
+        Vec::from_iter(findings.into_iter().map(|finding| finding.rule))
+    };
+    assert_eq!(violated((2, 5), 3), [""; 0]);
+    assert!(!violated((1, 3), 5).contains(&"leader-completeness".to_owned()));
+    assert_eq!(violated((2, 4), 3)[0], "leader-completeness");
+    assert_eq!(violated((1, 9), 3)[0], "leader-completeness");
 }
 
 #[test]
@@ -233,7 +254,7 @@ fn a_real_leader_may_not_have_applied_the_last_change_of_voters() {
 
 #[test]
 fn only_a_power_loss_can_take_back_the_last_hard_state() {
-    use crate::check::tests::script::{Script, us};
+    use crate::check::tests::script::us;
     use detsim_record::FaultEvent::{Ended, PowerLost, Started};
     let member = MemberIndex(0);
     let violated = |crash: &[_]| {
@@ -258,7 +279,7 @@ fn only_a_power_loss_can_take_back_the_last_hard_state() {
 
 #[test]
 fn the_hard_state_in_a_wal_only_advances() {
-    let history = crate::check::tests::script::Script::new().history;
+    let history = Script::new().history;
     let violated = |vote, last, commit| {
         let member = MemberIndex(0);
         let first =

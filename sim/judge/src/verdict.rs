@@ -19,8 +19,8 @@ use crate::refusals::{self, Excuse};
 const ACCEPTED_KEPT_MAX: usize = 5;
 
 /// Returns the record with its findings, labels, reports and verdict. These depend only on its
-/// `policy`, `execution`, `history` and `internals`, and replace those of any earlier judgement.
-/// `own` are the checkers that are not built in, by name.
+/// `policy`, `environment`, `execution`, `history` and `internals`, and replace those of any
+/// earlier judgement. `own` are the checkers that are not built in, by name.
 #[must_use]
 pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     if run.history.between_apps.is_some() {
@@ -30,8 +30,13 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
     let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
     let data = Data::default();
-    run.labels = take_accepted(&run, &data, &mut checks);
     let excuse = Excuse::of(&run);
+    let counts =
+        |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
+    let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
+    let mut observed = Vec::from_iter(observed);
+    let lists = checks.iter_mut().map(|report| &mut report.findings).chain([&mut observed]);
+    run.labels = take_accepted(&run, &data, lists);
     for report in &mut checks {
         report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
     }
@@ -40,11 +45,8 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
 
-    let counts =
-        |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
-    let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
-    let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
-    (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
+    observed.extend(run.checks.iter().flat_map(|report| report.findings.iter().cloned()));
+    (run.expected, run.findings) = observed.into_iter().partition(|it| is_meant(&run.policy, it));
     take_consequences(&mut run);
     let warnings = take_warnings(&mut run);
     let of_ending = findings_of_ending(&run, excuse.is_some());
@@ -145,15 +147,19 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     reports
 }
 
-/// Takes the findings that accepted defects explain out of the reports, and returns their labels.
-/// Each finding is decided alone, so the reports must still have all of them.
-fn take_accepted(run: &RunRecord, data: &Data, reports: &mut [CheckReport]) -> Vec<Label> {
+/// Takes the findings that accepted defects explain out of some lists, and returns their labels.
+/// Each finding is decided alone, so the lists must still have all of them.
+fn take_accepted<'a>(
+    run: &RunRecord,
+    data: &Data,
+    lists: impl Iterator<Item = &'a mut Vec<Finding>>,
+) -> Vec<Label> {
     let mut kept: Vec<Label> = Vec::new();
     if run.policy.accepted.is_empty() {
         return kept;
     }
-    for report in reports {
-        report.findings.retain(|finding| {
+    for findings in lists {
+        findings.retain(|finding| {
             let labels = defects::labels(run, data, finding);
             // One defect can look like another, so all that match must be accepted.
             let is_accepted = !labels.is_empty()
@@ -209,11 +215,14 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
 
 /// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
 fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
+    // A member that does not stop or recover ends its run. The part that ran is still a test.
+    let is_hang = |it: &Label| it.finding.is(Rule::DoesNotStop) || it.finding.is(Rule::Stuck);
+    let is_known_hang = run.labels.iter().any(is_hang);
     match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
         _ if !run.findings.is_empty() => (Verdict::Undecided, String::new()),
         _ if let Some(excuse) = excuse => (Verdict::Undecided, excuse.reason),
         (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
-        (Ending::CutShort(why), _) => (Verdict::Undecided, why.clone()),
+        (Ending::CutShort(why), _) if !is_known_hang => (Verdict::Undecided, why.clone()),
         (_, Some(report)) => (Verdict::Undecided, why_undecided(&run.policy, report)),
         _ if !run.labels.is_empty() => (Verdict::Accepted, String::new()),
         _ => (Verdict::Passed, String::new()),

@@ -49,6 +49,12 @@ impl Environment {
         arguments
     }
 
+    /// Whether a server is the user's own build, which may have patches, and which another machine
+    /// cannot get by its version.
+    pub fn has_custom_build(&self) -> bool {
+        self.servers.iter().any(|server| server.origin.is_none())
+    }
+
     /// Describes how this environment differs from an earlier one: `the server was etcd 3.5.0, and
     /// is etcd 3.5.5`. Paths, and fields that either one omits, are ignored.
     pub fn change_since(&self, then: &Environment) -> Option<String> {

@@ -3,6 +3,7 @@
 mod ask;
 mod checksum;
 mod flags;
+pub mod goroutines;
 pub mod log;
 mod obtain;
 mod server;

@@ -67,20 +67,14 @@ pub fn is_join_error(reason: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{MemberIndex, Time};
-
     use super::*;
 
     fn excuse(cause: ExitCause, reason: &str) -> Option<Exemption> {
         exemption(&ProcessExit {
-            at: Time::ZERO,
-            member: MemberIndex(0),
             code: 2,
             reason: reason.to_owned(),
-            panicked: false,
-            requested: false,
-            expected: false,
             causes: vec![cause],
+            ..ProcessExit::default()
         })
     }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use detsim::world::{DiskFile, GuestProcess, World, WorldEvent};
 use detsim_record::words::seconds;
 use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdict, file_stem};
+use detsim_servers::goroutines;
 
-use super::goroutines;
 use crate::folder::Folder;
 use crate::job::{Job, in_steps, run_in, supervise};
 use crate::worlds::Choice;

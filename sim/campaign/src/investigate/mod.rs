@@ -1,5 +1,4 @@
 //! Leads from a failure to its cause: carries it to another machine, and looks inside its members.
 
 pub mod bundle;
-mod goroutines;
 pub mod inside;

@@ -19,7 +19,7 @@ use crate::stop::Stop;
 const REMOVED: &str = "permanently removed";
 
 /// How often in a run members are restarted after one known defect. It might recur at each start.
-const RESTARTS_MAX: usize = 3;
+const RESTARTS_MAX: usize = 10;
 
 /// The exit code of a Rust program that panicked.
 const RUST_PANIC: i32 = 101;
@@ -222,7 +222,7 @@ impl Control<'_> {
             // The error came before `heal`, which found the process still running.
             self.restart_after_fault(index)?;
             self.note_healed();
-        } else if !was_requested && let Some(defect) = self.mended_by_restart(&exit.reason) {
+        } else if !was_requested && let Some(defect) = self.known_crash() {
             self.cluster
                 .workarounds
                 .insert(defect.explain("A member that had exited was restarted"));
@@ -233,12 +233,15 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// The known defect of this exit, if its workaround is a restart that was not tried too often.
-    fn mended_by_restart(&self, reason: &str) -> Option<&'static Defect> {
+    /// The known defect of the latest exit, if its workaround is a restart that was not tried too
+    /// often.
+    fn known_crash(&self) -> Option<&'static Defect> {
+        let exits = &self.history.exits;
         self.cluster.avoided.iter().copied().find(|defect| {
-            let Some(Workaround::Restart(text)) = defect.workaround else { return false };
-            let alike = self.history.exits.iter().filter(|it| it.reason.contains(text));
-            reason.contains(text) && alike.count() <= RESTARTS_MAX
+            let shows = |exit: &&ProcessExit| defect.has_trace(&exit.reason, &exit.stacks);
+            defect.workaround == Some(Workaround::Restart)
+                && exits.last().filter(shows).is_some()
+                && exits.iter().filter(shows).count() <= RESTARTS_MAX
         })
     }
 
@@ -246,6 +249,7 @@ impl Control<'_> {
     /// the member.
     fn server_exited(&mut self, exit: &mut ProcessExit) {
         let index = exit.member;
+        exit.stacks = self.world.stacks(index);
         let pending = self.pending_disk_errors(index);
         self.cluster.faults.failed(index, &pending);
         // Use the log: a removed member that was not ready yet exits with another reason.

@@ -230,6 +230,11 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
+    for deviation in &mut runner.execution.deviations {
+        if let Observed::StillRunning(member) = deviation.event {
+            deviation.stacks = runner.world.stacks(member);
+        }
+    }
     if let Some(external) = &mut runner.history.external {
         external.unanswered = runner.traffic.unanswered().into_iter().map(str::to_owned).collect();
     }

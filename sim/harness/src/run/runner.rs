@@ -452,14 +452,7 @@ impl<'w> Runner<'w> {
     ) -> Stop {
         let at = shown.map_or(self.world.now(), |(_, at)| at);
         let operations = shown.iter().map(|(op, _)| *op).collect();
-        self.execution.deviations.push(Deviation {
-            at,
-            event,
-            what,
-            operations,
-            apps: Vec::new(),
-            response: None,
-        });
+        self.execution.deviations.push(Deviation { operations, ..Deviation::new(at, event, what) });
         Stop::Failed
     }
 }

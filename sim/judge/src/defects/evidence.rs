@@ -7,7 +7,6 @@ use detsim_record::{
     Body, Call, Downtime, ExitCause, Facts, FaultKind, Finding, KeyValue, LastingFault, Leadership,
     MemberIndex, NewData, Operation, RaftRole, RunRecord, Time, Watch, WatchMessage, Watched,
 };
-use detsim_spec::defects::SNAPSHOT_ASSERTION;
 use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
 use detsim_spec::requests::{Step, puts, taken};
 
@@ -270,13 +269,23 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether the finding's member has crashed as the defect does, or hangs in the same place.
+    pub fn has_trace(&self) -> bool {
+        let Finding { at, members, .. } = self.finding;
+        let mut exits = self.run.history.own_exits().filter(|it| members.contains(&it.member));
+        let mut hangs = self.run.execution.deviations.iter().filter(|it| it.at == *at);
+        members.iter().all(|member| self.is_affected(*member, *at))
+            && (exits.any(|it| it.at == *at && self.defect.has_trace(&it.reason, &it.stacks))
+                || hangs.any(|it| self.defect.has_trace("", &it.stacks)))
+    }
+
     /// Whether a leader exited at etcd's assertion about a snapshot, with the higher index in its
     /// database. A lower one, or one in a follower, would mean that entries are missing.
     pub fn database_was_ahead_of_its_snapshot(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
         let mut exits = self.run.history.own_exits().filter(|it| it.at == *at);
         let mut roles = self.run.internals.raft.iter().filter(|it| members.contains(&it.member));
-        self.exited_with(None, SNAPSHOT_ASSERTION)
+        self.has_trace()
             && roles.rfind(|it| it.at <= *at).is_some_and(|it| it.role == RaftRole::Leader)
             && exits.any(|exit| {
                 let words = exit.reason.split(|character: char| !character.is_ascii_digit());

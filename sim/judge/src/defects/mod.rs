@@ -12,7 +12,7 @@ mod waiters;
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Finding, Label, Policy, Release, RunRecord};
+use detsim_record::{Environment, Finding, Label, Policy, Release, Rule, RunRecord};
 pub use detsim_spec::defects::*;
 
 pub(crate) use self::divergence::Data;
@@ -35,7 +35,10 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
         if !is_symptom || !has_evidence(&Case { run, finding, defect, data }) {
             return None;
         }
-        let is_unfixed = defect.range_of(release)?.fixed.is_none();
+        // A patch may crash or hang in the same place for a reason of its own.
+        let is_of_patch = (finding.is(Rule::UnexpectedExit) || finding.is(Rule::DoesNotStop))
+            && run.environment.as_ref().is_some_and(Environment::has_custom_build);
+        let is_unfixed = defect.range_of(release)?.fixed.is_none() && !is_of_patch;
         let accepts = |name: &String| name == defect.name || name == Policy::UNFIXED && is_unfixed;
         Some(Label {
             defect: defect.name.to_owned(),

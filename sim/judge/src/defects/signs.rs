@@ -103,6 +103,10 @@ pub(super) const SIGNS: &[Sign] = &[
     ("snapshot-assertion", Rules(&[Rule::UnexpectedExit]), |case| {
         case.database_was_ahead_of_its_snapshot()
     }),
+    ("request-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
+    ("compactor-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
+    ("campaign-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
+    ("stop-hangs", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
     ("unread-meta", Rules(&[Rule::UnexpectedExit]), |case| {
         case.exited_with(Some(ExitCause::IoError), "invalid database")
     }),

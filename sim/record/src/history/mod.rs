@@ -155,7 +155,13 @@ pub struct ProcessExit {
     /// What had happened to the member that may make a correct process exit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<ExitCause>,
+    /// The stacks that Go has printed, if the process has crashed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<Stack>,
 }
+
+/// The functions on the stack of a goroutine, the innermost first, with their packages' paths.
+pub type Stack = Vec<String>;
 
 impl ProcessExit {
     /// Whether the process stopped as it was asked to: with success, or by the signal itself, which

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activity, Finding, MemberIndex, OpId, Rule, Time, current_name};
+use crate::{Activity, Finding, MemberIndex, OpId, Rule, Stack, Time, current_name};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +131,12 @@ pub struct Deviation {
     /// in the scenario language: `value=v count=1`. It has a revision only if one was expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<String>,
+    /// The statement that has failed, as the scenario has it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub statement: String,
+    /// The goroutines of a sandboxed etcd that does not stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<Stack>,
 }
 
 /// The kinds of deviations.
@@ -156,6 +162,20 @@ pub enum Observed {
 }
 
 impl Deviation {
+    /// A deviation without further details.
+    pub fn new(at: Time, event: Observed, what: String) -> Deviation {
+        Deviation {
+            at,
+            event,
+            what,
+            operations: Vec::new(),
+            apps: Vec::new(),
+            response: None,
+            statement: String::new(),
+            stacks: Vec::new(),
+        }
+    }
+
     /// The finding that it amounts to.
     pub fn finding(&self) -> Finding {
         let Deviation { at, event, what, operations, .. } = self;

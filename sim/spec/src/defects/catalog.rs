@@ -19,9 +19,6 @@ const fn unfixed(minor: u32) -> Affected {
     Affected { first: Release { minor, patch: 0 }, fixed: None }
 }
 
-/// A part of the message of etcd's assertion about the index of a snapshot.
-pub const SNAPSHOT_ASSERTION: &str = "isn't equal to snapshot index";
-
 /// The known defects.
 pub const DEFECTS: &[Defect] = &[
     Defect {
@@ -305,7 +302,35 @@ pub const DEFECTS: &[Defect] = &[
         what: "etcd's assertion about the index of a snapshot can fail in an intact member",
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
-        workaround: Some(Restart(SNAPSHOT_ASSERTION)),
+        workaround: Some(Restart),
+    },
+    Defect {
+        name: "request-crash",
+        what: "a request can crash its member on a nil pointer in bbolt",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: Some(Restart),
+    },
+    Defect {
+        name: "compactor-crash",
+        what: "the periodic compactor can crash its member on a nil pointer",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: Some(Restart),
+    },
+    Defect {
+        name: "campaign-crash",
+        what: "a member can crash in the Raft library when it begins an election",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: Some(Restart),
+    },
+    Defect {
+        name: "stop-hangs",
+        what: "a graceful stop can wait forever for a compaction request",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
     },
     Defect {
         name: "unread-meta",

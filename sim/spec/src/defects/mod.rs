@@ -2,10 +2,11 @@
 //! The judge recognizes them.
 
 mod catalog;
+mod traces;
 
-use detsim_record::Release;
+use detsim_record::{Release, Stack};
 
-pub use self::catalog::{DEFECTS, NEWEST_MINOR, SNAPSHOT_ASSERTION};
+pub use self::catalog::{DEFECTS, NEWEST_MINOR};
 
 /// A bug of some releases.
 #[derive(Clone, Copy, Debug)]
@@ -41,15 +42,31 @@ pub enum Workaround {
     SyncRename(&'static str),
     /// Sweeps leave out the profiles in which several members serve other users than root.
     OnlyRoot,
-    /// A member that exits with this text is restarted at once, as by a service manager. The exit
-    /// is judged like any other.
-    Restart(&'static str),
+    /// A member that crashes so is restarted at once, as by a service manager. The exit is judged
+    /// like any other.
+    Restart,
 }
 
 impl Defect {
     /// A sentence that gives this defect as the reason for what a run has done.
     pub fn explain(&self, done: &str) -> String {
         format!("{done}, because of the known defect {}: {}.", self.name, self.what)
+    }
+
+    /// Whether it is known to crash with this message and one of these stacks. For a process that
+    /// does not stop, the message is empty, and the stacks are those of all its goroutines.
+    pub fn has_trace(&self, message: &str, stacks: &[Stack]) -> bool {
+        let fits = |stack: &Stack, names: &[&str]| {
+            let innermost = stack.iter().find(|function| function.starts_with("go.etcd.io/"));
+            innermost.is_some_and(|function| function.contains(names[0]))
+                && names.iter().all(|name| stack.iter().any(|function| function.contains(name)))
+        };
+        traces::TRACES.iter().any(|(defect, words, names)| {
+            *defect == self.name
+                && message.contains(words)
+                && message.is_empty() == words.is_empty()
+                && stacks.iter().any(|stack| fits(stack, names))
+        })
     }
 
     /// The range that holds a release, if that has the defect. A minor version that is newer than

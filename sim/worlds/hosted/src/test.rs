@@ -173,14 +173,7 @@ impl<S: Simulator> Test<S> {
                 let what = "the scenario ended before all clients had returned".to_owned();
                 let at = world.now();
                 let event = Observed::ApplicationUnfinished;
-                record.execution.deviations.push(Deviation {
-                    at,
-                    event,
-                    what,
-                    operations: Vec::new(),
-                    apps: Vec::new(),
-                    response: None,
-                });
+                record.execution.deviations.push(Deviation::new(at, event, what));
                 record = detsim::judge(record, &[]);
             }
             record.evidence = world.evidence();

@@ -395,6 +395,11 @@ pub trait Hosts {
     /// Whether a line with this text is in the member's log since its last start: in the message
     /// or in a field.
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool;
+    /// The goroutines that a member's last process has printed in its crash. A sandboxed process
+    /// that still runs is made to print them, and the world must not advance afterwards.
+    fn stacks(&mut self, _member: MemberIndex) -> Vec<detsim_record::Stack> {
+        Vec::new()
+    }
     /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
     fn free_members(&mut self);
     /// Takes what the members left: their logs and, of real servers, versions and files. The world

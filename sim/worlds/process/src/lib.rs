@@ -519,6 +519,10 @@ impl Hosts for ProcessWorld {
         })
     }
 
+    fn stacks(&mut self, member: MemberIndex) -> Vec<detsim_record::Stack> {
+        detsim_servers::goroutines::stacks(&self.members[member].host.log())
+    }
+
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         match &self.members[member] {
             Member { app: Some(app), .. } => app.output.contains(text),

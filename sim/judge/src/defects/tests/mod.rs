@@ -1,6 +1,7 @@
 //! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
 
 mod neighbours;
+mod traces;
 
 use detsim_record::{
     Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, FaultEvent, MemberIndex,

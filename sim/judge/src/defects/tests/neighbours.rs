@@ -48,7 +48,8 @@ fn every_defect_that_sweeps_accept_is_tested() {
     for name in unfixed.filter(|it| SIGNS.iter().any(|sign| sign.0 == it.name)).map(|it| it.name) {
         assert!(
             elsewhere.contains(&name)
-                || include_str!("neighbours.rs").contains(&format!("{name:?},")),
+                || include_str!("neighbours.rs").contains(&format!("{name:?},"))
+                || include_str!("traces.rs").contains(&format!("{name:?}")),
             "{name}"
         );
     }
@@ -541,6 +542,9 @@ fn an_exit_needs_its_message_and_its_cause() {
             code: 2,
             reason,
             causes,
+            stacks: vec![vec![
+                "go.etcd.io/etcd/server/v3/etcdserver.verifySnapshotIndex".to_owned(),
+            ]],
             ..ProcessExit::default()
         });
         script.internals.raft = vec![RaftState { role, ..follower(1, 1) }];

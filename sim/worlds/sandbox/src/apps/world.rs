@@ -173,6 +173,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         MemberStatus { running, ready: running, exit, ..MemberStatus::default() }
     }
 
+    fn stacks(&mut self, member: MemberIndex) -> Vec<detsim_record::Stack> {
+        if self.apps.contains_key(&member) { Vec::new() } else { self.inner.stacks(member) }
+    }
+
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         match self.apps.get(&member) {
             Some(app) => app.output.contains(text),

@@ -16,6 +16,11 @@ pub struct HostLog {
 }
 
 impl HostLog {
+    /// All that the last process has printed.
+    pub fn last_output(&self) -> String {
+        Vec::from_iter(self.lines.of_last_process().map(String::as_str)).join("\n")
+    }
+
     /// Takes bytes, and returns the lines that they complete.
     pub fn split(&mut self, bytes: &[u8]) -> Vec<String> {
         self.partial.extend(bytes);

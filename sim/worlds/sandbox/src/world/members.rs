@@ -15,7 +15,7 @@ use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, SnapshotTransfer,
     StatusSample, Time,
 };
-use detsim_servers::{Place, add_defaults, log, tls, tool};
+use detsim_servers::{Place, add_defaults, goroutines, log, tls, tool};
 use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use litemap::LiteMap;
 
@@ -184,6 +184,14 @@ impl Hosts for SandboxWorld {
         let has =
             |line: &str| if is_plain { line.contains(text) } else { log::contains(line, text) };
         self.members[member].log.lines.of_last_process().map(String::as_str).any(has)
+    }
+
+    fn stacks(&mut self, member: MemberIndex) -> Vec<detsim_record::Stack> {
+        let host = &mut self.members[member];
+        goroutines::stacks(&match &mut host.running {
+            Some(running) => running.process.quit(&self.testbed.kernel),
+            None => host.log.last_output(),
+        })
     }
 
     fn free_members(&mut self) {
@@ -368,9 +376,7 @@ impl SandboxWorld {
     fn exited(&mut self, member: MemberIndex, status: Result<i32, u32>) {
         self.testbed.kernel.kill(host_of(member));
         let is_tool = self.reap(member);
-        let host = &mut self.members[member];
-        let printed =
-            host.log.lines.of_last_process().map(String::as_str).collect::<Vec<_>>().join("\n");
+        let printed = self.members[member].log.last_output();
         let exit = Command::exit(status, || match is_tool {
             true => tool::exit_reason(printed.as_bytes()),
             false => log::exit_reason(&printed),

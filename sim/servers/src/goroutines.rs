@@ -1,8 +1,8 @@
-//! Reads the stack dump that a Go program prints at SIGQUIT.
+//! Reads the stacks that a Go program prints when it crashes, or at SIGQUIT.
 
 use std::collections::BTreeMap;
 
-use detsim_record::Goroutines;
+use detsim_record::{Goroutines, Stack};
 
 /// A function and its `file:line`.
 type Frame = (String, String);
@@ -31,6 +31,17 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     groups
 }
 
+/// The functions of each group of goroutines in a process's output. Code that has recovered from a
+/// panic in order to log it, as etcd's scheduler does, is left out.
+pub fn stacks(output: &str) -> Vec<Stack> {
+    let functions = |group: Goroutines| {
+        let start =
+            group.frames.iter().rposition(|frame| frame.0 == "panic").map_or(0, |at| at + 1);
+        group.frames.into_iter().skip(start).map(|frame| frame.0).collect()
+    };
+    parse("", output).into_iter().map(functions).collect()
+}
+
 fn is_etcds((function, _): &Frame) -> bool {
     function.starts_with("go.etcd.io/")
 }
@@ -47,4 +58,18 @@ fn goroutine(paragraph: &str) -> Option<(String, Vec<Frame>)> {
     };
     let frames: Vec<Frame> = lines[1..].windows(2).filter_map(frame).collect();
     (!frames.is_empty()).then(|| (state.to_owned(), frames))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_stack_of_a_panic_is_read_among_the_lines_of_other_threads() {
+        let output = "{\"level\":\"info\"}\npanic: boom\n\ngoroutine 7 [running]:\n\
+                      main.log()\n\tmain.go:9\npanic({0x1, 0x2})\n\truntime/panic.go:8\n\
+                      go.etcd.io/bbolt.(*DB).page(...)\n\tgo.etcd.io/bbolt@v1.4.4/db.go:1\n\
+                      {\"level\":\"warn\",\"msg\":\"slow (1s)\"}\n\
+                      main.serve({0x10, 0x20})\n\tmain.go:2 +0x1d\n\
+                      created by main.main in goroutine 1\n\tmain.go:3 +0x2e\n";
+        assert_eq!(super::stacks(output), [["go.etcd.io/bbolt.(*DB).page", "main.serve"]]);
+    }
 }

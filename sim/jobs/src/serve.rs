@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use detsim::language::ast::{Line, Statement};
+use detsim::language::value::{Settings, Value};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::evidence::keep_run;
 use detsim_campaign::folder::Folder;
@@ -77,5 +78,8 @@ fn endless(mut scenario: Loaded) -> Loaded {
     };
     let end = script.lines.iter().rposition(acts).map_or(0, |last| last + 1);
     script.lines.insert(end, line(Statement::Wait(FOREVER)));
+    // A cluster that is not as its scenario expects would be served until a signal arrives.
+    let option = Settings(vec![("fail-fast".to_owned(), Value::Switch)]);
+    *script = script.before_cluster(Statement::Option(option));
     scenario
 }

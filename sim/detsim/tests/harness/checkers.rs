@@ -92,9 +92,7 @@ fn add_panic(run: &mut RunRecord) {
         code: 2,
         reason: "index out of range".to_owned(),
         panicked: true,
-        requested: false,
-        expected: false,
-        causes: Vec::new(),
+        ..ProcessExit::default()
     });
 }
 

@@ -44,7 +44,7 @@ use crate::stop::Stop;
 pub use answers::hints::HINTS;
 pub use detsim_record::Check;
 pub use detsim_world::options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
-pub use plan::{is_plan, stopped_at};
+pub use plan::{failed_at, is_plan, stopped_at};
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
 pub use supervisor::ReadLauncher;
@@ -58,6 +58,9 @@ pub mod nemesis {
     pub use crate::faults::nemesis::view::View;
     pub use crate::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS};
 }
+
+/// A run ends when so many expectations were not met. Each of a long `repeat` may take a timeout.
+const UNMET_MAX: usize = 100;
 
 /// What to run.
 #[derive(Clone, Copy, Debug)]
@@ -140,30 +143,44 @@ fn execute(
     runner: &mut Runner<'_>,
 ) -> (Option<Stop>, usize) {
     let steps = script.steps();
+    let mut unmet = 0;
     for (executed, step) in steps.iter().enumerate() {
         let next = steps.get(executed + 1).map(|next| next.statement);
         let began = runner.world.now();
         runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         let Err(stop) = interpreter.execute(runner, step) else { continue };
         runner.execution.statements.push(began);
-        if let Stop::Failed = &stop
-            && let Statement::Expect(_) | Statement::Operation(_) = step.statement
-            && let Some(deviation) = runner.execution.deviations.last()
-            && deviation.is_allowed(&policy::of(script, executed, &runner.options))
-        {
-            interpreter.plan.push(step.statement.clone());
-            continue;
-        }
         let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
         let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
         let stop = match stop {
+            // A statement may need what an unmet expectation was to make sure of, such as a leader.
+            Stop::Harness(_) | Stop::Impossible(_) if unmet > 0 => {
+                return (Some(Stop::Failed), executed);
+            }
             Stop::Harness(what) => Stop::Harness(locate(what)),
             Stop::Impossible(what) => runner.unmet("possible", locate(what)),
-            // The statement's text does not tell one round from another.
-            Stop::Failed if step.round.is_some() => {
-                let last = runner.execution.deviations.last_mut();
-                let unmet = last.filter(|it| matches!(it.event, Observed::Unmet(_)));
-                unmet.into_iter().for_each(|it| it.what.insert_str(0, &location));
+            Stop::Failed if let Some(deviation) = runner.execution.deviations.last_mut() => {
+                deviation.statement = step.statement.to_string();
+                // The statement's text does not tell one round from another.
+                if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
+                    deviation.what.insert_str(0, &location);
+                }
+                let is_allowed =
+                    deviation.is_allowed(&policy::of(script, executed, &runner.options));
+                let is_expectation = match step.statement {
+                    // The later lines rely on a request that has no `; expect`.
+                    Statement::Operation(request) => is_allowed || !request.expect.is_empty(),
+                    other => matches!(other, Statement::Expect(_)),
+                };
+                let may_go_on = is_allowed || unmet < UNMET_MAX && !runner.options.fails_fast();
+                if is_expectation && may_go_on {
+                    if unmet == 0 && !is_allowed {
+                        interpreter.plan.fail();
+                    }
+                    unmet += usize::from(!is_allowed);
+                    interpreter.plan.push(step.statement.clone());
+                    continue;
+                }
                 Stop::Failed
             }
             stop => stop,

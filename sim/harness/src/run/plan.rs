@@ -8,6 +8,8 @@ use detsim_world::options::Options;
 
 /// The comment above the statement at which a finding stopped the run.
 const STOPPED: &str = " The run stopped at the next line.";
+/// The comment above the first expectation that was not met, if the run went on after it.
+const UNMET: &str = " The next line was the first that failed.";
 /// How the first line of a plan's header begins.
 const ORIGIN: &str = "Plan of ";
 
@@ -18,7 +20,16 @@ pub fn is_plan(script: &Script) -> bool {
 
 /// The index of the statement at which a finding stopped the run of this plan, if one did.
 pub fn stopped_at(plan: &Script) -> Option<usize> {
-    let mark = plan.lines.iter().position(|line| line.comment.as_deref() == Some(STOPPED))?;
+    marked(plan, STOPPED)
+}
+
+/// The index of the first statement that failed in the run of this plan, if one did.
+pub fn failed_at(plan: &Script) -> Option<usize> {
+    marked(plan, UNMET).or_else(|| stopped_at(plan))
+}
+
+fn marked(plan: &Script, comment: &str) -> Option<usize> {
+    let mark = plan.lines.iter().position(|line| line.comment.as_deref() == Some(comment))?;
     Some(plan.lines[..mark].iter().filter(|line| line.statement.is_some()).count())
 }
 
@@ -54,6 +65,11 @@ impl Plan {
             let comment = pinned.contains(&given).then(|| PIN.to_owned());
             Line { statement: Some(statement), comment, ..Line::default() }
         }));
+    }
+
+    /// Notes that the next statement is the first expectation that was not met.
+    pub fn fail(&mut self) {
+        self.lines.push(Line { comment: Some(UNMET.to_owned()), ..Line::default() });
     }
 
     /// Notes that a finding has stopped the run.

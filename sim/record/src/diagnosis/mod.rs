@@ -10,11 +10,12 @@ mod tests;
 mod waivers;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 pub use signature::signature;
 
 use crate::names::Names;
-use crate::{Finding, Rule, RunRecord, Verdict, words};
+use crate::{Finding, Rule, RunRecord, Time, Verdict, words};
 
 /// A run's failure, as reports show it. Members are named, not given by ID.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +30,8 @@ pub struct Diagnosis<'a> {
     pub evidence: String,
     /// The other violated rules with their numbers of findings, in order of precedence.
     pub consequences: Vec<(String, u64)>,
-    /// The signatures of the other violated assertions of applications.
+    /// The signatures of the failures that do not follow from the primary one: other assertions of
+    /// applications, and the other expectations of a scenario that has missed one.
     pub also: Vec<String>,
 }
 
@@ -47,12 +49,15 @@ impl<'a> Diagnosis<'a> {
     fn among(run: &'a RunRecord, findings: &'a [Finding]) -> Option<Diagnosis<'a>> {
         let (finding, others) = findings.split_first()?;
         let mut consequences: Vec<(String, u64)> = Vec::new();
-        let assertions = others.iter().filter(|it| it.is_assertion());
-        let also = assertions.map(|it| signature(run, it)).collect();
-        for other in others.iter().filter(|it| !it.is_assertion()) {
-            let name = other.signature();
-            if name != finding.signature() && consequences.iter().all(|(it, _)| *it != name) {
-                consequences.push((name, run.count(other)));
+        let mut also = Vec::new();
+        let mut named = BTreeSet::from([finding.signature()]);
+        for other in others {
+            let is_new = named.insert(other.signature());
+            if other.is_assertion() || is_new && finding.is_expectation() && other.is_expectation()
+            {
+                also.push(signature(run, other));
+            } else if is_new {
+                consequences.push((other.signature(), run.count(other)));
             }
         }
         let names = Names::of(run);
@@ -69,7 +74,7 @@ impl<'a> Diagnosis<'a> {
 ///
 /// The primary finding has the worst severity. Among those, it is the loss of acknowledged writes
 /// with the disks of a majority, since raft promises nothing from then on; otherwise it is the
-/// earliest finding of the rule with the first precedence.
+/// earliest finding of the rule with the first precedence. Expectations keep the script's order.
 pub fn rank(run: &mut RunRecord) {
     for findings in [&mut run.findings, &mut run.expected] {
         findings.sort_by_cached_key(|finding| {
@@ -84,7 +89,7 @@ pub fn rank(run: &mut RunRecord) {
                 Reverse(is_loss),
                 precedence,
                 is_second,
-                finding.at,
+                if finding.is_expectation() { Time::ZERO } else { finding.at },
             )
         });
     }

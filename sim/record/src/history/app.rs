@@ -211,6 +211,11 @@ impl Finding {
     pub fn is_assertion(&self) -> bool {
         self.is(Rule::Always) || self.is(Rule::Unreachable)
     }
+
+    /// Whether an expectation of the scenario was not met.
+    pub fn is_expectation(&self) -> bool {
+        self.checker == "expect"
+    }
 }
 
 /// An interval in which an application definitely held an exclusive resource.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_harness::run::stopped_at;
+use detsim_harness::run::failed_at;
 use detsim_language::Script;
 use detsim_language::ast::{
     Answer, Expect, Extent, Operation, Request, Statement, Target, WatchEnd,
@@ -24,7 +24,7 @@ const SLACK: Duration = Duration::from_millis(200);
 /// no single statement was unmet, as with `expect finding`, these are all.
 pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let statements: Vec<&Statement> = plan.statements().map(|(_, statement)| statement).collect();
-    let Some(at) = stopped_at(plan).filter(|at| *at < statements.len()) else {
+    let Some(at) = failed_at(plan).filter(|at| *at < statements.len()) else {
         return (0..statements.len()).collect();
     };
     let earlier = &statements[..at];
@@ -156,7 +156,7 @@ impl Unmet {
     /// `None` unless an expectation is the run's failure.
     pub fn of(record: &RunRecord, plan: &Script) -> Option<Unmet> {
         let finding = record.findings.first().filter(|_| record.verdict == Verdict::Unmet)?;
-        let statement = stopped_at(plan).and_then(|at| plan.statements().nth(at));
+        let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
         let statement = statement.map(|(_, statement)| statement.clone());
         let is_request = statement.as_ref().and_then(request).is_some();
         let mut requested =

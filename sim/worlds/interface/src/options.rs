@@ -76,8 +76,15 @@ pub const OPTIONS: &[Parameter] = &[
         name: "benchmark",
         kind: ValueType::Switch,
         default: "",
-        meaning: "as `measure`. Also, members' metrics are scraped each second, and the script goes \
-                  on after a budget has failed. `client-window` is 16MB. `detsim bench` sets this",
+        meaning: "as `measure`. Also, members' metrics are scraped each second, and \
+                  `client-window` is 16MB. `detsim bench` sets this",
+    },
+    Parameter {
+        name: "fail-fast",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "the run ends at the first expectation that is not met. Normally it goes on, so \
+                  that the later ones are checked too",
     },
     Parameter {
         name: "no-failover",
@@ -479,6 +486,11 @@ impl Options {
     /// Whether `option all-endpoints` is set.
     pub fn has_all_endpoints(&self) -> bool {
         self.settings.has("all-endpoints")
+    }
+
+    /// Whether `option fail-fast` is set.
+    pub fn fails_fast(&self) -> bool {
+        self.settings.has("fail-fast")
     }
 
     /// Whether `option benchmark` is set.

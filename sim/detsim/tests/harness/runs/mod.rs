@@ -358,7 +358,8 @@ fn a_script_goes_on_after_an_allowed_expectation_and_does_not_pass_if_it_stops()
     let text = "cluster n1\nstart n1\nallow finding expect/answer\nget k; expect value=v\n";
     assert_eq!(run_text(text).verdict, Verdict::Passed);
     assert_eq!(run_text(&format!("{text}put k v\n")).operations, 2);
-    let record = run_text(&format!("{}put k v\n", text.replace("allow", "expect")));
+    let record =
+        run_text(&format!("option fail-fast\n{}put k v\n", text.replace("allow", "expect")));
     assert_eq!(
         (record.verdict, &*record.reason),
         (Verdict::Undecided, "it stopped before `put k v`")
@@ -432,10 +433,21 @@ fn an_impossible_statement_is_reported_with_its_line() {
 }
 
 #[test]
+fn later_expectations_are_checked_after_one_has_failed_and_the_first_names_the_run() {
+    let text = "cluster n1\nstart all\nget k; expect value=v\nexpect no-leader within=1s\n";
+    let record = run_text(text);
+    let rules = Vec::from_iter(record.findings.iter().map(|finding| finding.signature()));
+    assert_eq!(rules, ["expect/answer", "expect/no-leader"]);
+    // What cannot be done after a failed expectation is no further failure.
+    let record = run_text(&format!("{text}kill n1\nkill n1\nput k v\n"));
+    assert_eq!((record.findings.len(), record.operations), (2, 1));
+}
+
+#[test]
 fn a_failed_run_has_a_plan_with_the_rest_of_the_script() {
     let record = run_text(
-        "cluster n1 n2 n3\nstart all\nget k; expect value=v\nat 1s kill n1\nnemesis kill\nrun 2s\n\
-         check all\n",
+        "option fail-fast\ncluster n1 n2 n3\nstart all\nget k; expect value=v\nat 1s kill n1\n\
+         nemesis kill\nrun 2s\ncheck all\n",
     );
     let rest: Vec<&str> = record.plan.lines().rev().take(5).collect();
     assert_eq!(

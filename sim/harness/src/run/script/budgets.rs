@@ -202,6 +202,5 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
     };
     let what = format!("`expect {budget}` does not hold: {text}");
     let shown = evidence.map(|(op, at)| (op, at.min(now)));
-    let stop = runner.observe_in(Observed::Unmet(rule.to_owned()), what, shown);
-    if runner.options.is_benchmark() { Ok(()) } else { Err(stop) }
+    Err(runner.observe_in(Observed::Unmet(rule.to_owned()), what, shown))
 }

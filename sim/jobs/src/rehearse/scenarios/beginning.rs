@@ -62,7 +62,7 @@ impl Writer<'_> {
         let scripts = if self.step == Step::Runbook { ",undecoded-calls" } else { "" };
         lines!(self:
             "option exact-flags all-endpoints measure accept=unfixed{scripts}",
-            "option recovery={patience} linger=1s",
+            "option recovery={patience} linger=1s fail-fast",
         );
         // Only with much data does computing take a time that matters.
         let is_heavy = self.subject.is_heavy(self.step);

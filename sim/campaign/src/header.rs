@@ -210,7 +210,7 @@ mod tests {
         let environment = read_text(PLAN).unwrap().unwrap();
         assert_eq!(
             environment.arguments().join(" "),
-            "--world sandbox --server etcd=/a b/etcd --server detcd=0.1.0 --hash-memory"
+            "--world sandbox --server etcd=3.5.0-official --server detcd=0.1.0 --hash-memory"
         );
         assert_eq!(write(PLAN, Some(&environment)), PLAN);
         let plain = write(PLAN, None);

@@ -40,9 +40,8 @@ impl Environment {
     /// The command-line options that select it.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec!["--world".to_owned(), self.world.clone()];
-        for ServerBinary { name, version, path, .. } in &self.servers {
-            let program = path.as_ref().map_or(version.clone(), |it| it.display().to_string());
-            arguments.extend(["--server".to_owned(), format!("{name}={program}")]);
+        for server in &self.servers {
+            arguments.extend(["--server".to_owned(), server.argument()]);
         }
         arguments.extend(self.has_tls.then(|| "--tls".to_owned()));
         arguments.extend(self.hashes_memory.then(|| "--hash-memory".to_owned()));
@@ -69,8 +68,12 @@ impl Environment {
                 || known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256),
             )
         };
-        // A scenario that names only a minor version means any of its patches.
-        let is_other = |_: &String| !self.releases().starts_with(&format!("{}.", then.releases()));
+        // A scenario that names only a minor version means any of its patches, and one that names
+        // no server means any.
+        let is_other = |_: &String| {
+            !then.servers.is_empty()
+                && !self.releases().starts_with(&format!("{}.", then.releases()))
+        };
         let switch = |is_on| if is_on { "on" } else { "off" };
         change("the world", &then.world, &self.world)
             .or_else(|| change("the server", &then.releases(), &self.releases()).filter(is_other))
@@ -88,6 +91,17 @@ impl ServerBinary {
     /// Its name and version: `etcd 3.6.18`.
     pub fn release(&self) -> String {
         format!("{} {}", self.name, self.version)
+    }
+
+    /// The value of `--server` that selects it. A release is named by its version, because its
+    /// path is in the cache of one machine.
+    pub fn argument(&self) -> String {
+        let ServerBinary { name, version, .. } = self;
+        match (self.origin.as_deref(), &self.path) {
+            (Some("official"), _) => format!("{name}={version}-official"),
+            (None, Some(path)) => format!("{name}={}", path.display()),
+            _ => format!("{name}={version}"),
+        }
     }
 }
 

@@ -207,8 +207,8 @@ unpack_debian() {
     say "unpacking etcd 3.4 from Debian's packages"
     if (cd "$work" && apt-get download etcd-server etcd-client) >"$work/log" 2>&1; then
         for package in "$work"/*.deb; do dpkg-deb -x "$package" "$work/tree"; done
-        mkdir -p "$cache/3.4" &&
-            cp "$work"/tree/usr/bin/etcd "$work"/tree/usr/bin/etcdctl "$cache/3.4/" && status=0
+        keep "$work/tree/usr/bin/etcdctl" "$cache/3.4" debian &&
+            keep "$work/tree/usr/bin/etcd" "$cache/3.4" debian && status=0
     else
         tail -n 3 "$work/log" | sed 's/^/peers:   /' >&2
     fi

@@ -21,8 +21,7 @@ pub fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
 
 /// The binary of an earlier run: where it was, or else its release.
 pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
-    let ServerBinary { name, version, origin, path, .. } = recorded;
-    let build = if origin.as_deref() == Some("official") { "-official" } else { "" };
+    let ServerBinary { name, path, .. } = recorded;
     // A plan may come from anybody, and must not start just any program.
     let is_named =
         |path: &&PathBuf| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(name));
@@ -33,7 +32,7 @@ pub fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
     let found = match path.as_ref().filter(is_named).filter(is_release) {
         Some(path) => Ok(path.clone()),
         None if name == "detcd" => beside("process").map_err(|_| String::new()),
-        None => named(&format!("{name}={version}{build}"))
+        None => named(&ServerBinary { path: None, ..recorded.clone() }.argument())
             .map(|it| it.1)
             .map_err(|it| format!("{it}\n")),
     };

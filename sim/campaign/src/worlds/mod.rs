@@ -32,7 +32,7 @@ use detsim_servers::{Server, ServerError};
 pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
 use crate::criteria::Criteria;
-use crate::library::Loaded;
+use crate::library::{Form, Loaded};
 use crate::paths::tidy_path;
 use crate::{Context, MakeHosted, Usage, header};
 
@@ -329,7 +329,7 @@ impl Choice {
         }
     }
 
-    /// A scenario with its kind of server, as acknowledgements name it.
+    /// A scenario with its kind of server, as the names of its failures have it.
     pub fn test(&self, scenario: &str) -> String {
         test_name(&tidy_path(scenario), &self.of(scenario).label())
     }
@@ -345,6 +345,14 @@ impl Choice {
         let Some(then) = header::read(&plan.story).map_err(wrong)? else {
             return Choice::new(context);
         };
+        if matches!(plan.form, Form::Cluster(_))
+            && then.servers.is_empty()
+            && context.server.is_empty()
+        {
+            return Err(wrong(
+                "name the release that you run, as with --server etcd=3.6".to_owned(),
+            ));
+        }
         let world = match &context.world {
             Some(world) => world,
             None => {
@@ -369,10 +377,11 @@ impl Choice {
         let mut choice = Choice::completed(&context, &then)?;
         choice.replacement = choice.replacement_of(&then);
         let now = choice.environment().filter(|now| now.world == then.world);
-        if let Some(change) = now.and_then(|now| now.change_since(&then)) {
+        // A header that was written by hand has no checksum, and names no particular run.
+        let is_recorded = then.servers.iter().any(|server| server.sha256.is_some());
+        if let Some(change) = now.and_then(|now| now.change_since(&then)).filter(|_| is_recorded) {
             choice.warn_of_difference(plan, &change);
-            // A header that was written by hand has no checksum, and names no particular run.
-            choice.difference = then.servers.iter().any(|it| it.sha256.is_some()).then_some(change);
+            choice.difference = Some(change);
         } else if let Some(replacement) = &choice.replacement {
             choice.warnings.push(format!("{}: {replacement}", plan.name));
         }

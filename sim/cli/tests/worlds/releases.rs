@@ -70,6 +70,50 @@ fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
 
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
+fn every_command_of_a_night_works_on_a_machine_with_an_empty_cache() {
+    let (workdir, world) = failed_in_the_sandbox("portable");
+    let etcd = world.split_once("etcd=").unwrap().1;
+    let version = publish(&workdir, etcd);
+    let url = serve(workdir.0.clone());
+    shell(&workdir, "mkdir bin; ln -s $DETSIM bin/detsim");
+    let variables = format!("PATH=$PWD/../bin:$PATH DETSIM_ETCD_DOWNLOADS={url}");
+    // A release is named by its version, and the user's own build travels in the bundle.
+    let official = format!("etcd={version}-official");
+    for (name, server, named) in
+        [("release", &*official, &*official), ("own", "etcd=etcd", ".bundle")]
+    {
+        let on = |machine: &str, line: &str| {
+            let cache = format!("XDG_CACHE_HOME=$PWD/../{name}-{machine}-cache");
+            shell(&workdir, &format!("cd {name}-{machine}; ! {variables} {cache} {line}"))
+        };
+        shell(&workdir, &format!("mkdir {name}-ci; cp wrong.scenario {etcd} {name}-ci"));
+        let printed = on(
+            "ci",
+            &format!(
+                "detsim nightly wrong.scenario --seeds 1 --shrink 0s --out out --server {server}"
+            ),
+        );
+        shell(
+            &workdir,
+            &format!("rm -r {name}-ci/etcd {name}-ci-cache || true; mv {name}-ci {name}-laptop"),
+        );
+        let command =
+            printed.lines().find(|line| line.starts_with("  detsim replay")).unwrap().trim();
+        assert!(command.ends_with(named), "{command}");
+        for report in ["index.html", "night.md", "night.xml"] {
+            let report = read(&workdir, &format!("{name}-laptop/out/{report}"));
+            assert!(report.contains(command) && !report.contains("-cache"), "{report}");
+        }
+        let trusted = if name == "own" { " --yes" } else { "" };
+        let again = on("laptop", &format!("{command}{trusted}"));
+        assert!(again.contains("expect/answer") && !again.contains("differ"), "{again}");
+    }
+    let pinned = format!("! $DETSIM run wrong.scenario --seed 1 --shrink 0s {world}");
+    assert!(shell(&workdir, &pinned).contains(&format!("--server etcd={version}\n")));
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_seed_draws_the_same_scenario_without_the_servers_tools() {
     let (workdir, world) = failed_in_the_sandbox("without-tools");
     let etcd = world.split_once("etcd=").unwrap().1;

@@ -31,6 +31,7 @@ pub mod url;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -155,6 +156,23 @@ impl Deployment {
         let mut seen = BTreeSet::new();
         deployment.changes.retain(|change| seen.insert(change.clone()));
         Ok(deployment)
+    }
+
+    /// The longest election timeout of a member.
+    pub fn election(&self) -> Duration {
+        let own = |member: &Member| member.get("election-timeout")?.parse().ok();
+        let longest = self.members.iter().map(|it| own(it).unwrap_or(1_000)).max();
+        // etcd refuses more than 50 s.
+        Duration::from_millis(longest.expect("there is a member").min(50_000))
+    }
+
+    /// How long a member with little data may take until it serves.
+    pub fn patience(&self) -> Duration {
+        // Members that start together wait for each other's hash until their request timeout.
+        let checks = self.members.iter().any(Member::checks_at_start);
+        let waits = if checks { self.members.len() as u32 - 1 } else { 0 };
+        self.election().max(Duration::from_secs(1)) * (10 + 2 * waits)
+            + Duration::from_secs(5) * (3 + waits)
     }
 
     /// The paths of all files that were read.

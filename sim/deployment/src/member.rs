@@ -163,6 +163,13 @@ impl Member {
         self.get("initial-cluster-state").as_deref() == Some("existing")
     }
 
+    /// Whether it compares the hash of its data with its peers when it starts.
+    pub fn checks_at_start(&self) -> bool {
+        let is_gate = |gate: &String| gate.eq_ignore_ascii_case("InitialCorruptCheck=true");
+        self.is_on("experimental-initial-corrupt-check")
+            || self.list("feature-gates").iter().any(is_gate)
+    }
+
     /// Whether it is meant only for clients on its own host.
     pub fn is_local(&self) -> bool {
         let urls = [self.list("listen-client-urls"), self.list("advertise-client-urls")].concat();

@@ -11,7 +11,7 @@ use super::concern::Concern;
 use super::growth::{Growth, quota};
 use super::observed::Observed;
 use super::settings;
-use super::steps::{Step, Subject, checks_at_start, number};
+use super::steps::{Step, Subject, number};
 
 /// A certificate that expires within so many days gets a warning.
 const SOON_DAYS: i64 = 30;
@@ -189,7 +189,7 @@ impl Subject<'_> {
     pub fn remedies(&self, step: Step, observed: &Observed) -> Vec<Concern> {
         let members = self.understood();
         let heartbeat_ms = self.conditions.heartbeat_ms();
-        let election_ms = self.election().as_millis() as u64;
+        let election_ms = self.deployment.election().as_millis() as u64;
         let is_slow = observed.exceeds(self.conditions.max_outage);
         let remedy = match step {
             _ if observed.was_restarted_by_probe => self.milder_probes(step),
@@ -231,7 +231,7 @@ impl Subject<'_> {
             }
             Step::SlowDisk | Step::Partition if election_ms < 10 * heartbeat_ms => self.timeouts(),
             Step::FullRestart | Step::PowerLoss
-                if is_slow && self.size() > 1 && members.iter().any(checks_at_start) =>
+                if is_slow && self.size() > 1 && members.iter().any(Member::checks_at_start) =>
             {
                 by_hand("Start the members a second apart.").then(STAGGER)
             }
@@ -322,7 +322,7 @@ impl Subject<'_> {
     }
 
     fn tight_timeouts(&self) -> impl Iterator<Item = Concern> {
-        let rtt = self.conditions.rtt.filter(|rtt| self.election() < *rtt * 10);
+        let rtt = self.conditions.rtt.filter(|rtt| self.deployment.election() < *rtt * 10);
         rtt.into_iter().map(|rtt| {
             Concern::warning(
                 format!(

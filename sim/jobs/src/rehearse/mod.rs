@@ -21,15 +21,16 @@ mod steps;
 mod understood;
 
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use detsim_campaign::criteria::{CAVEATS, STEP, WARNINGS};
 use detsim_campaign::demands::Gate;
+use detsim_campaign::library::cluster;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
-use detsim_deployment::{Deployment, RUNNING, Request};
+use detsim_deployment::{Deployment, Request};
 use detsim_record::Verdict;
 use detsim_record::words::and;
 use detsim_reports::rehearsal::{Cluster, Decision, Flaw, Outcome, Patch, Report, Row};
@@ -285,21 +286,14 @@ fn enumeration(
     Some(format!("To interrupt your scripts at their disk operations, run `{line}`."))
 }
 
-#[allow(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "certificates expire in real time"
-)]
 fn deployment(options: &Options) -> Result<Deployment, Usage> {
     if let Some(root) = options.root.as_ref().filter(|it| !it.is_dir()) {
         return Err(Usage(format!("--root: there is no folder {}", shown(root))));
     }
-    let now_s = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
     let files = options.files.clone();
     let root = options.root.clone();
     let members = options.members.map(usize::from);
-    let mut deployment = Deployment::read(&Request { files, root, members, now_s })
-        .map_err(|it| Usage(format!("{it}\nThere is a way in for any launcher. {RUNNING}")))?;
+    let mut deployment = cluster::read(Request { files, root, members, ..Request::default() })?;
     deployment.guesses.extend(options.runbook.guess(&deployment));
     Ok(deployment)
 }

@@ -1,7 +1,5 @@
 //! The steps of a rehearsal: whether each applies, what it runs on, and which guesses it hangs on.
 
-use std::time::Duration;
-
 use detsim::language::value::show_size;
 use detsim::world::Restore;
 use detsim_deployment::{Deployment, LauncherKind, Member, Topic, initial_cluster};
@@ -113,15 +111,6 @@ pub fn number(member: &Member, flag: &str, default: u64) -> u64 {
         .unwrap_or(default)
 }
 
-/// Whether a member compares its hash with those of its peers before it serves.
-pub fn checks_at_start(member: &Member) -> bool {
-    member.is_on("experimental-initial-corrupt-check")
-        || member
-            .list("feature-gates")
-            .iter()
-            .any(|it| it.eq_ignore_ascii_case("InitialCorruptCheck=true"))
-}
-
 impl Step {
     pub fn name(self) -> &'static str {
         Step::NAMES[self as usize]
@@ -169,13 +158,6 @@ impl Step {
 impl Subject<'_> {
     pub fn size(&self) -> usize {
         self.deployment.members.len()
-    }
-
-    /// The longest election timeout.
-    pub fn election(&self) -> Duration {
-        let timeouts =
-            self.deployment.members.iter().map(|member| number(member, "election-timeout", 1_000));
-        Duration::from_millis(timeouts.max().expect("there is a member").min(50_000))
     }
 
     /// The minor versions before and after the upgrade, if both are releases of etcd.

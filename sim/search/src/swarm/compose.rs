@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_language::ast::{Answer, Flag, Named, Statement};
+use detsim_language::ast::{Answer, Flag, Named, Operation, Request, Statement};
 use detsim_language::value::Value;
 
 use super::Swarm;
@@ -35,6 +35,7 @@ impl Swarm {
             .iter_mut()
             .chain(&mut given.requests)
             .for_each(|it| complete(it, stage.flags));
+        await_logins(&mut given.procedure);
         if !given.procedure.is_empty() && given.has_fault_phase() {
             // The faults would otherwise excuse, or even mend, what the procedure has broken.
             given.procedure.extend([Statement::Settle, Statement::Converge { within: None }]);
@@ -51,6 +52,18 @@ fn limit_rates(workloads: &mut [Named], most: u64) {
     }));
     let sum = rates.iter().map(|it| **it).sum::<u64>().max(most).max(1);
     rates.into_iter().for_each(|rate| *rate = (*rate * most / sum).max(1));
+}
+
+/// Waits after each login. A member of etcd that has not applied it yet refuses its token.
+fn await_logins(statements: &mut Vec<Statement>) {
+    for statement in std::mem::take(statements) {
+        let is_login = matches!(
+            &statement,
+            Statement::Operation(Operation { request: Request::Login { .. }, .. })
+        );
+        statements.push(statement);
+        statements.extend(is_login.then_some(Statement::Wait(Duration::from_millis(100))));
+    }
 }
 
 /// Gives a procedure's requests their time, and its new members the flags of the cluster.

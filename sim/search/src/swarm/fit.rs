@@ -241,12 +241,10 @@ impl Swarm {
         all.find(|it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
     }
 
-    /// Puts a key that stays, if the servers hash an empty store wrongly and anything will compare
+    /// Puts a key that stays, if the servers hash an empty store wrongly and anything `compares`
     /// hashes. `converge` does so only after it has put a key of its own.
-    pub(super) fn anchor(&self, flags: &[String], nemeses: &[Named]) -> Option<Statement> {
+    pub(super) fn anchor(&self, compares: bool) -> Option<Statement> {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
-        let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
-        let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
         let key = ANCHOR.to_owned();
         let value = "stays".to_owned();
         let request = Request::Put { key, value, size: 0, lease: 0, prev_kv: false };
@@ -318,6 +316,12 @@ impl Swarm {
             _ => true,
         }
     }
+}
+
+/// Whether these flags or nemeses make members compare the hashes of their data.
+pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
+    let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
+    flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls")
 }
 
 /// Makes all crashes of a built-in nemesis kills.

@@ -4,7 +4,7 @@
 //! once. The others begin with a scripted procedure, or have another size. Procedures and workloads
 //! take turns, so that each meets each. Every feature is drawn independently of the others.
 
-use detsim_kernel::seed::{Draw, Streams};
+use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::choices::Pairs;
 
 use super::Scale;
@@ -98,14 +98,25 @@ impl<'a> Lineup<'a> {
             Kind::OtherSize | Kind::Procedure => 1,
             Kind::Whole => 0,
         };
-        let families = scale.parts(Part::Faults).filter(|family| family.sizes[0] <= lineup.members);
-        let mut left = Vec::from_iter(families.map(|family| (family.turns.into(), family)));
+        lineup.families = Lineup::families(&mut stream, scale, lineup.members);
+        lineup
+    }
+
+    /// The families of faults for a cluster of this size, in a random order.
+    pub fn families(
+        stream: &mut Stream,
+        scale: &'a Scale,
+        members: usize,
+    ) -> Vec<&'a SwarmProfile> {
+        let fitting = scale.parts(Part::Faults).filter(|family| family.sizes[0] <= members);
+        let mut left = Vec::from_iter(fitting.map(|family| (family.turns.into(), family)));
+        let mut families = Vec::new();
         while !left.is_empty() {
             let next = *stream.weigh(&left);
             left.retain(|(_, family)| family.name != next.name);
-            lineup.families.push(next);
+            families.push(next);
         }
-        lineup
+        families
     }
 
     /// Whether a profile fits those that it has so far.

@@ -6,6 +6,7 @@
 //! fit the timeouts. This module runs nothing.
 
 pub mod apps;
+mod cluster;
 mod compose;
 mod describe;
 mod fit;
@@ -37,8 +38,9 @@ use detsim_language::value::{Entry, Settings, Value};
 use detsim_spec::deadlines;
 use detsim_spec::defects::Defect;
 
+pub use self::cluster::Cluster;
 use self::describe::{features, story};
-use self::fit::{OF_MEMBERS, Stage, without_power_loss};
+use self::fit::{OF_MEMBERS, Stage, compares_hashes, without_power_loss};
 pub use self::limits::LIMITS;
 use self::lineup::{Lineup, Turn};
 use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};
@@ -281,7 +283,7 @@ impl Swarm {
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let within = Some(Duration::from_secs(60));
-        let anchor = self.anchor(&flag_features, &nemeses);
+        let anchor = self.anchor(compares_hashes(&flag_features, &nemeses));
         let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         // Only a seed that has nothing to prepare can have faults while the cluster forms.
         if self.scale.saves_requests

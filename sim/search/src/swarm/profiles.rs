@@ -35,7 +35,7 @@ const NO_PROFILE: &str = "expected `profile` as the first statement";
 
 /// In `without=`, this word stands for the nemeses that can destroy or remove a member for good.
 const MEMBER_LOSS: &str = "member-loss";
-const LOSSES: [&str; 8] = [
+pub(super) const LOSSES: [&str; 8] = [
     "membership",
     "rot",
     "damaged-files",

@@ -1,11 +1,11 @@
 //! How a step begins: with a cluster, its past, and its clients.
 
 use detsim::language::value::{quoted_if_needed, show_duration};
-use detsim_deployment::initial_cluster;
+use detsim_deployment::{Member, initial_cluster};
 
 use super::super::backup::Backup;
 use super::super::file::Integrity;
-use super::super::steps::{SMALL_QUOTA, Step, checks_at_start};
+use super::super::steps::{SMALL_QUOTA, Step};
 use super::{KEYS, Writer};
 
 impl Writer<'_> {
@@ -71,7 +71,9 @@ impl Writer<'_> {
             if is_heavy { "client-timeout=1m" } else { "no-cpu-model" }
         ));
         // Such members block each other only if they open their ports at the same moment.
-        if self.step == Step::FullRestart && self.deployment.members.iter().any(checks_at_start) {
+        if self.step == Step::FullRestart
+            && self.deployment.members.iter().any(Member::checks_at_start)
+        {
             lines!(self: "option simultaneous-starts");
         }
         self.lines.extend(self.deployment.configuration());

@@ -17,7 +17,7 @@ use std::time::Duration;
 use detsim::language::value::show_duration;
 use detsim_deployment::Deployment;
 
-use super::steps::{Step, Subject, checks_at_start};
+use super::steps::{Step, Subject};
 
 /// What all keys of a rehearsal begin with.
 const KEYS: &str = "/detsim-rehearsal";
@@ -70,16 +70,11 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn new(subject: &'a Subject<'a>, step: Step, deployment: &'a Deployment) -> Writer<'a> {
-        let members = &deployment.members;
-        let election = subject.election().max(Duration::from_secs(1));
-        // Members that start together wait for each other's hash until their request timeout.
-        let waits = if members.iter().any(checks_at_start) { members.len() as u32 - 1 } else { 0 };
+        let election = deployment.election().max(Duration::from_secs(1));
         let copying_s = subject
             .data(step)
             .map_or(0, |backup| backup.content.size_bytes / subject.conditions.bandwidth());
-        let patience = election * (10 + 2 * waits)
-            + Duration::from_secs(5) * (3 + waits)
-            + Duration::from_secs(3 * copying_s);
+        let patience = deployment.patience() + Duration::from_secs(3 * copying_s);
         Writer {
             subject,
             step,

@@ -5,6 +5,8 @@
 //! A scenario's name is its top-level folder (its group) plus its file name without the extension.
 //! Subfolders are not part of the name, so moving a scenario within its group does not rename it.
 
+pub mod cluster;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use detsim::language::ast::{Expect, Statement};
 use detsim::language::choices::Template;
 use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::{Options, Registry};
+use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
 use detsim::swarm::replaced::successor;
 
@@ -57,6 +60,8 @@ pub enum Form {
     Choices(Arc<Template>),
     /// Each seed generates a scenario around this profile.
     Profile(Arc<SwarmProfile>),
+    /// Each seed generates a load and faults for this cluster, which deployment files describe.
+    Cluster(Arc<Cluster>),
     /// The script was drawn for one seed, which is needed to draw it again.
     Drawn,
 }
@@ -99,7 +104,7 @@ impl Loaded {
     /// Its choices, if it has any that are not made yet.
     pub fn template(&self) -> Option<&Template> {
         match &self.form {
-            Form::Fixed | Form::Drawn => None,
+            Form::Fixed | Form::Drawn | Form::Cluster(_) => None,
             Form::Choices(template) => Some(template),
             Form::Profile(profile) => Some(&profile.template),
         }
@@ -108,6 +113,11 @@ impl Loaded {
     /// Whether its file has a `profile` line.
     pub fn is_profile(&self) -> bool {
         matches!(self.form, Form::Profile(_))
+    }
+
+    /// Whether each seed generates a scenario for it, as in a sweep.
+    pub fn is_generator(&self) -> bool {
+        matches!(self.form, Form::Profile(_) | Form::Cluster(_))
     }
 
     /// Its canonical text, with its choices.
@@ -259,7 +269,8 @@ impl Library {
     }
 
     /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
-    /// or folder; all but the profiles if none is named.
+    /// or folder; all but the profiles if none is named. All deployment files together give one
+    /// scenario.
     ///
     /// # Errors
     ///
@@ -269,9 +280,11 @@ impl Library {
             let all = self.entries.iter().map(|entry| entry.load(self.registry));
             return all.filter(|it| !it.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
+        let (files, others): (Vec<_>, Vec<_>) =
+            sought.iter().cloned().partition(|name| cluster::is_deployment(name));
         let mut selected = Vec::new();
-        for sought in sought {
-            selected.extend(self.matching(sought)?);
+        for sought in others.into_iter().chain((!files.is_empty()).then(|| files.join(","))) {
+            selected.extend(self.matching(&sought)?);
         }
         Ok(selected)
     }
@@ -310,6 +323,9 @@ impl Library {
         let found = self.group(selected)?;
         if !found.is_empty() {
             return Ok(found);
+        }
+        if cluster::is_deployment(selected) {
+            return Ok(vec![cluster::load(selected, self.registry)?]);
         }
         let path = Path::new(selected);
         if path.is_file() {

@@ -1,0 +1,83 @@
+//! Makes a scenario of the files with which an operator runs etcd, such as a unit or a manifest.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use detsim::run::Registry;
+use detsim::swarm::Cluster;
+use detsim_deployment::{Deployment, RUNNING, Request};
+
+use super::{Form, Loaded};
+use crate::Usage;
+use crate::paths::{is_bundle, tidy_path};
+
+/// How the comments begin that tell what was changed or assumed when the files were read.
+pub const CAVEAT: &str = "Note: ";
+
+/// The load under which the cluster's performance is measured.
+const LOAD: &str = "option accept=unfixed\nworkload kv rate=200/s\nwarm-up 1s\nrun 3s\ncheck all\n";
+
+/// Whether a name stands for deployment files: one, or several that are separated by commas. Unlike
+/// those, every scenario, plan, record and report has a `cluster` statement or a plan.
+pub(crate) fn is_deployment(name: &str) -> bool {
+    name.split(',').map(Path::new).all(|path| {
+        let is_ours = |text: String| {
+            text.lines()
+                .map(str::trim_start)
+                .any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))
+                || text.contains("\"plan\":")
+        };
+        let extension = path.extension().unwrap_or_default();
+        !["scenario", "plan"].iter().any(|ours| extension == *ours)
+            && path.is_file()
+            && !is_bundle(path)
+            && std::fs::read(path).is_ok_and(|it| !is_ours(String::from_utf8_lossy(&it).into()))
+    })
+}
+
+/// Reads deployment files.
+///
+/// # Errors
+///
+/// If a file is missing or malformed, or says something that only running it could tell.
+#[allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "certificates expire in real time"
+)]
+pub fn read(request: Request) -> Result<Deployment, Usage> {
+    let now_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
+    Deployment::read(&Request { now_s, ..request })
+        .map_err(|it| Usage(format!("{it}\nThere is a way in for any launcher. {RUNNING}")))
+}
+
+/// The scenario of the cluster that some files describe. Each seed generates another script for it.
+/// Its own script is a benchmark.
+pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
+    let name = Vec::from_iter(files.split(',').map(tidy_path)).join(",");
+    let files = files.split(',').map(PathBuf::from).collect();
+    let deployment = read(Request { files, ..Request::default() }).map_err(|why| {
+        Usage(format!("{name} is no scenario, so it is read as a deployment: {why}"))
+    })?;
+    let mut lines = vec!["# World: sandbox".to_owned()];
+    lines.extend(deployment.release.iter().map(|release| format!("# Server: etcd {release}")));
+    let guesses = deployment.guesses.iter().map(|guess| &guess.what);
+    let caveats = deployment.changes.iter().chain(guesses);
+    lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
+    lines.push("option exact-flags all-endpoints".to_owned());
+    lines.extend(deployment.configuration());
+    lines.extend(deployment.first_start(deployment.patience()));
+    let setup = lines.join("\n");
+    let statements = Loaded::read(&name, &setup, registry)?.script.lines.into_iter();
+    let cluster = Cluster {
+        setup: statements.filter_map(|line| line.statement).collect(),
+        members: deployment.members.len(),
+        election: deployment.election(),
+        recovery: deployment.patience(),
+    };
+    let benchmark = format!("{setup}\n{LOAD}");
+    Ok(Loaded {
+        form: Form::Cluster(Arc::new(cluster)),
+        ..Loaded::read(&name, &benchmark, registry)?
+    })
+}

@@ -1,0 +1,64 @@
+//! Tests of nights on a cluster that deployment files describe.
+
+use super::{PASSES, Workdir};
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
+
+fn with_unit(name: &str) -> (Workdir, String) {
+    let workdir = Workdir::new(name);
+    let unit =
+        std::fs::read_to_string(format!("{FIXTURES}/rehearsals/sound/etcd.service")).unwrap();
+    workdir.write("etcd.service", &unit);
+    (workdir, unit)
+}
+
+fn server() -> String {
+    format!("--server etcd={}", scripts::peers::etcd().display())
+}
+
+#[test]
+fn deployment_files_need_a_release_and_an_unreadable_one_says_how_it_was_taken() {
+    let (workdir, _) = with_unit("night-release");
+    workdir.check("nightly etcd.service --seeds 1", 2, &["name the release that you run"]);
+    workdir.write("etcd.service", "[Service]\nUser=etcd\n");
+    workdir.check("nightly etcd.service --seeds 1", 2, &["is read as a deployment", "ExecStart"]);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn every_seed_keeps_the_clusters_size_and_flags() {
+    let workdir = Workdir::new("night-own-flags");
+    let root = format!("{FIXTURES}/deployments");
+    for files in ["compose/compose.yaml", "kubespray/etcd.service", "running/kubectl.yaml"] {
+        let line = format!("sweep {root}/{files} --dry-run --seeds 1..30 {}", server());
+        let printed = workdir.check(&line, 0, &["nemesis kill", "workload watch"]);
+        let setups = printed.split("# Drawn").skip(1).map(|script| {
+            let configures = |line: &&str| {
+                ["cluster ", "member", "flags ", "file ", "start "]
+                    .iter()
+                    .any(|it| line.starts_with(it))
+            };
+            Vec::from_iter(script.lines().filter(configures))
+        });
+        let setups = Vec::from_iter(setups);
+        assert!(setups.len() == 30 && setups.iter().all(|setup| *setup == setups[0]), "{printed}");
+        for changing in ["reconfigure", "membership", "go-variables", "ETCD_VERIFY"] {
+            assert!(!printed.contains(changing), "{changing} in {files}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_night_finds_a_harmful_flag_of_the_unit_and_is_green_when_it_is_removed() {
+    let (workdir, unit) = with_unit("night-own-cluster");
+    workdir.write("own.scenario", PASSES);
+    let night = format!("nightly etcd.service own.scenario --seeds 1 --shrink 0s {}", server());
+    workdir.check(&night, 0, &["Night 1: green", "etcd.service on etcd", "write p99"]);
+    workdir.write("etcd.service", &unit.replace("--name db1", "--name db1 --no-such-flag=1"));
+    let printed = workdir.check(&night, 4, &["New failure: process/unexpected-exit"]);
+    let command = printed.lines().find_map(|line| line.strip_prefix("  detsim replay ")).unwrap();
+    workdir.check(&format!("replay {command}"), 4, &["no-such-flag"]);
+    workdir.write("etcd.service", &unit);
+    workdir.check(&night, 0, &["Night 3: green"]);
+}

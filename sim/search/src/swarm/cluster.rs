@@ -1,0 +1,80 @@
+//! Generates scenarios for a cluster that an operator has configured. Only the load and the faults
+//! differ between seeds.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Streams};
+use detsim_language::ast::{Flag, Statement};
+use detsim_language::value::Value;
+
+use super::describe::{features, story};
+use super::fit::Stage;
+use super::lineup::{Lineup, Turn};
+use super::profiles::{LOSSES, Part, ProfileLines};
+use super::timing::Timing;
+use super::{Drawn, Swarm, broken, names, option, options, script};
+
+/// The faults last for at least so many election timeouts, so that several leaders are replaced.
+const ELECTIONS_MIN: u32 = 6;
+
+/// A cluster whose size and settings are given.
+#[derive(Debug)]
+pub struct Cluster {
+    /// The statements that configure and start it.
+    pub setup: Vec<Statement>,
+    /// The number of its members.
+    pub members: usize,
+    /// The longest election timeout among them.
+    pub election: Duration,
+    /// How long it may take to serve again after the faults.
+    pub recovery: Duration,
+}
+
+impl Swarm {
+    /// The scenario of a seed for this cluster: one workload, and two or three families of faults.
+    pub fn draw_for(&self, cluster: &Cluster, seed: u64) -> Drawn {
+        let streams = &Streams::new(seed);
+        let mut stream = streams.stream("swarm/cluster");
+        // A part with statements of its own would change the cluster, such as its users.
+        let loads = self.scale.parts(Part::Workload).filter_map(|part| {
+            let lines = self.fit_profile(Turn::alone(part, seed).expand()).ok()?;
+            let is_plain = lines.scripted().next().is_none();
+            is_plain.then_some((part, lines))
+        });
+        let (part, load) = stream.pick(&Vec::from_iter(loads)).clone();
+        let mut profiles = vec![part];
+        let without = [&LOSSES[..], &["reconfigure"], &load.without].concat();
+        let mut given = ProfileLines { members: names(1..=cluster.members), without, ..load };
+        let mut families = Lineup::families(&mut stream, self.scale, cluster.members);
+        families.retain(|family| self.faults_of(family, seed, &given).is_some());
+        for family in families.into_iter().take(*stream.pick(&[2, 3])) {
+            given.combine(self.faults_of(family, seed, &given).unwrap_or_default());
+            profiles.push(family);
+        }
+
+        let flags = [Flag::new("election-timeout", &cluster.election.as_millis().to_string())];
+        let timing = Timing::draw(streams, self.scale, &flags);
+        let phase = self.faults.max(cluster.election * ELECTIONS_MIN);
+        let stage = Stage { members: cluster.members, flags: &flags, phase };
+        self.adapt(&mut given, &stage, timing.election_ms);
+        let ProfileLines { workloads, nemeses, without, .. } = &given;
+        let mut settings = options(streams, &timing, self.scale);
+        settings.0.retain(|(name, _)| !["latency", "recovery"].contains(&name.as_str()));
+        settings.0.extend(self.accept.clone().map(|it| ("accept".to_owned(), Value::Text(it))));
+        let mut statements = vec![Statement::Seed(seed)];
+        statements.extend(self.fit(Statement::Option(settings)));
+        statements.push(option("recovery", Value::Duration(cluster.recovery + timing.recovery())));
+        statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
+        statements.extend(cluster.setup.iter().cloned());
+        statements.extend(self.anchor(true));
+        statements.extend(workloads.iter().cloned().map(Statement::Workload));
+        statements.extend(broken(nemeses, phase, 1, Duration::ZERO));
+        statements.extend(self.ending(streams, without));
+        let story = story(seed, cluster.members, &profiles, workloads, nemeses, phase);
+        Drawn {
+            script: script(story, statements),
+            features: features(cluster.members, workloads, nemeses, &timing, 1),
+            profiles: Vec::new(),
+        }
+    }
+}

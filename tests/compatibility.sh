@@ -26,6 +26,10 @@ get_etcd() { cp "$("$root/scripts/peers.sh" "$1" | cut -d= -f2-)" "$work/etcd"; 
 etcd=--server=etcd=$work/etcd
 bench=(bench --zones a=1 --load 100/s --time 1s)
 
+# What a release did, and a later one deliberately does not. The changelog explains each line.
+# Since 0.3.0, a failure of an earlier night makes a night red only if it occurs again.
+CHANGED='red-night: exit 7'
+
 exits() {
     local code=0
     detsim "${@:2}" &>"$work/log" || code=$?
@@ -78,7 +82,7 @@ observe_all() {
     observe etcd-bundle 'verdict, trace' replay sandbox.bundle --yes "$etcd"
     observe sweep 'select(.seed) | trace' sweep --seeds 1..3
     observe archived-run 'verdict, trace' replay unmet.scenario --seed 2 --archive detsim-archive
-    # This scenario passes, so only the archive can make the night red.
+    # This scenario passes, and the archive has a failure of another. See `CHANGED`.
     night='.night | "night \(.number) from seed \(.first_seed)"'
     observe red-night "$night" nightly passed.scenario --seeds 1
     observe green-night 'fields(""), (.failures[] | fields(".failures[]")),
@@ -108,7 +112,8 @@ for release in "$releases"/*; do
     observe_release "$release" >"$work/found"
     # A trace is promised only within its simulation version.
     broken=$(awk -v now="$simulation" '$2 !~ /^simulation=/ || $2 == now' "$release/expected.txt" |
-        sort | comm -23 - "$work/found")
+        grep -vxF "$CHANGED" | sort | comm -23 - "$work/found")
+    grep -qx 'red-night: exit 0' "$work/found" || broken+='red-night is not green'
     if [ -n "$broken" ]; then
         cat "$work/log"
         printf '%s\n' "This held in ${release##*/}, and no longer does:" "$broken" "This is new:"

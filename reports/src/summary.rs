@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::cells;
+use crate::render::html::prose;
 use crate::render::table::{Cell, Column, Table};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
+use detsim_results::nights::GENERATED;
 use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::{Counted, HEADING, Tally, remarks};
+use detsim_results::tally::{Counted, HEADING, Tally, precautions, remarks};
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -296,11 +298,31 @@ pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
     Some(format!("{what} of {servers}: {folder}/{files}"))
 }
 
-/// A tally as a section of a page.
-pub(crate) fn tally_section(tally: &Tally) -> maud::Markup {
-    let mut lines = tally.lines();
+/// The title of the notes that ask nothing of their reader.
+pub(crate) const LIMITS: &str = "What was left out";
+
+/// The lines of a tally that a user can act on, and then the `limits` with all others.
+pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] {
+    let mut tally = tally.clone();
+    let mut limits = limits.to_vec();
+    let accepts = std::mem::take(&mut tally.accepts);
+    limits.extend(precautions(&accepts, &std::mem::take(&mut tally.avoided)));
+    let generated = tally.remarks.extract_if(.., |remark| remark.scenario == GENERATED);
+    limits.extend(generated.map(|remark| format!("remark: {remark}")));
+    [tally.lines(), limits]
+}
+
+/// A tally as a section of a page, in which the `limits` are folded.
+pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
+    let [mut lines, limits] = tally_lines(tally, limits);
     lines[0].insert_str(0, "runs: ");
-    maud::html! { section { h2 { (HEADING) } ul { @for line in lines { li { (line) } } } } }
+    maud::html! { section {
+        h2 { (HEADING) }
+        ul { @for line in lines { li { (prose(&line)) } } }
+        @if !limits.is_empty() {
+            details { summary { (LIMITS) } ul { @for line in limits { li { (prose(&line)) } } } }
+        }
+    } }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 #   kubectl create job first --from=cronjob/detsim     # to try it now
 #
 # Push detsim's image to your registry, and name it below. The volume holds detsim-archive,
-# detsim-acknowledged.txt, your scenarios if you have any, and the reports in nights/.
+# detsim-muted.txt, your scenarios if you have any, and the reports in nights/.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

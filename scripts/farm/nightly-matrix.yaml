@@ -1,5 +1,5 @@
 # A night of a real etcd on four of GitHub's machines. Copy it to `.github/workflows`, and put in
-# detsim's repository and the tag of a release. The last job decides the verdict.
+# your files, detsim's repository and the tag of a release. The last job decides the verdict.
 name: nightly
 on:
   workflow_dispatch:
@@ -16,7 +16,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: OWNER/REPO/.github/actions/nightly@TAG
         with:
-          args: --server etcd=3.6.18 --budget 1h
+          args: etcd.service ci/ --server etcd=3.6.18 --budget 1h
           shard: ${{ matrix.shard }}
   night:
     needs: shard

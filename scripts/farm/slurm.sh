@@ -5,7 +5,7 @@
 #   SBATCH_TIMELIMIT=5:00:00 slurm.sh 8 --server etcd=/opt/etcd/etcd --budget 4h
 #
 # All nodes need the same `detsim` on the PATH, the same etcd, and the current folder. That folder
-# holds detsim-archive and detsim-acknowledged.txt, under these names, and the reports in nights/.
+# holds detsim-archive and detsim-muted.txt, under these names, and the reports in nights/.
 # The exit code of the job `detsim-merge` is the night's.
 #SBATCH --requeue
 #SBATCH --open-mode=append

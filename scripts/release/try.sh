@@ -64,6 +64,8 @@ use_archive() {
     eval "$(sed -n '/^sha256sum /,/^```/p' first-steps.md | sed '$d')"
     gives 0 'violation, as expected' detsim
     gives 1 'found linearizability/lost-write' readme replay
+    mkdir ci
+    printf '%s\n' 'cluster n1' 'start all' 'put a 1' 'check all' >ci/a.scenario
     gives 0 '^Night 1: green' readme nightly
     gives 0 'server: detcd' detsim run disaster/restore-advertised --seed 1 --fail-on caveats \
         --world sandbox
@@ -117,7 +119,7 @@ try_action() (
     for shard in 1 2; do
         OUT=third.shards/$shard SHARD=$shard/2 gives 0 "^Night 3, shard $shard/2: red" "$night"
     done
-    OUT=third MERGE=true ARGS='' gives 7 '^Night 3: red, 1 failure' "$night"
+    OUT=third MERGE=true ARGS='' gives 7 '^Night 3: red, 1 ongoing failure' "$night"
     OUT=fourth SHARD=1/2 ARGS=--typo gives 2 typo "$night"
     gives 0 '^3$' grep -c '^#.* Night' summary
 )

@@ -119,13 +119,13 @@ same "a red night is not tried again" PodFailurePolicy "$(reason Failed)"
 same "a finished shard does not run again" 2 "$(grep -c '^seeds 1\.\.60' red-0.log)"
 check_first_night "$night" red-0.log
 
-acknowledge "$night"
+mute "$night"
 submit green --seeds=2
 start 0
 start 1
 finish 1 0
 finish 0 0
-same "an acknowledged bug leaves a night green" CompletionsReached "$(reason Complete)"
+same "a muted bug leaves a night green" CompletionsReached "$(reason Complete)"
 check_second_night "$night"
 
 submit mistaken missing.scenario

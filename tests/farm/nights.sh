@@ -68,7 +68,7 @@ check_first_night() {
 }
 
 # The second night has two generated scenarios, and is green.
-acknowledge() { jq -r '.night.failures | keys[]' "$1/report/night.json" >detsim-acknowledged.txt; }
+mute() { jq -r '.night.failures | keys[]' "$1/report/night.json" >detsim-muted.txt; }
 check_second_night() {
     same "the next night has the next seeds" "61 62" \
         "$(runs "$1/report" | cut -d' ' -f2 | sort | xargs)"

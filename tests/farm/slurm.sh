@@ -62,12 +62,12 @@ scontrol requeue "$merge"
 same "the merge can be requeued" "Restarts=1 ExitCode=7:0" "$(result "$merge")"
 check_first_night "$night" "$night/1.log"
 
-acknowledge "$night"
+mute "$night"
 submit --seeds=2
 second=$night second_merge=$merge
 submit sound.scenario --seeds=2
 scancel "${shards}_2"
-same "an acknowledged bug fails no night" "Restarts=0 ExitCode=0:0" "$(result "$second_merge")"
+same "a muted bug fails no night" "Restarts=0 ExitCode=0:0" "$(result "$second_merge")"
 check_second_night "$second"
 same "a cancelled shard fails the merge" "Restarts=0 ExitCode=5:0" "$(result "$merge")"
 same "a night waits for the one before it" "Night 3: red, shard 2/2 is missing" \

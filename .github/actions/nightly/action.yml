@@ -2,7 +2,9 @@ name: A night of detsim
 description: Installs detsim, runs a night, keeps the archive of nights, and publishes the report.
 inputs:
   args:
-    description: The arguments of `detsim nightly` or `detsim merge`, except --out and --archive
+    description: >-
+      The arguments of `detsim nightly` or `detsim merge`, except --out and --archive. For example:
+      etcd.service ci/ --server etcd=3.6.18 --budget 1h
   name:
     description: Names the report and the archive. Each series of nights needs its own
     default: night
@@ -56,7 +58,7 @@ runs:
         MERGE: ${{ inputs.merge }}
         OUT: detsim-out/${{ inputs.name }}
         SHARD: ${{ inputs.shard }}
-      run: '"$GITHUB_ACTION_PATH/night.sh"'
+      run: exec "$GITHUB_ACTION_PATH/night.sh"
     # A red night is to be remembered too.
     - if: always() && steps.night.outcome != 'skipped' && !inputs.shard
       uses: actions/cache/save@v4

@@ -17,5 +17,9 @@ trap '[ ! -e "$OUT/night.md" ] || cat "$OUT/night.md" >>"$GITHUB_STEP_SUMMARY"' 
 if [ "$MERGE" = true ]; then
     detsim merge "$OUT".shards/* "${given[@]}" --out "$OUT"
 else
-    detsim nightly "${given[@]}" --out "$OUT"
+    # A cancelled job signals only this script. The night then archives what it has found.
+    detsim nightly "${given[@]}" --out "$OUT" &
+    night=$!
+    trap 'kill -TERM "$night"; wait "$night"' INT TERM
+    wait "$night"
 fi

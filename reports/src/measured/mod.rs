@@ -16,7 +16,7 @@ const STYLE: &str =
     concat!(include_str!("../render/page.css"), include_str!("../render/measured.css"));
 
 /// A figure with its unit.
-fn show(unit: Unit, value: f64) -> String {
+pub(crate) fn show(unit: Unit, value: f64) -> String {
     match unit {
         Unit::Time => measured(value as u64),
         Unit::Rate if value.is_infinite() => "above the ramp".to_owned(),

@@ -66,7 +66,7 @@ impl Report {
                         (plots::over_time(subject))
                     }
                 }
-                (crate::summary::tally_section(&self.tally))
+                (crate::summary::tally_section(&self.tally, &[]))
             }
         };
         document("detsim bench", STYLE, &body)

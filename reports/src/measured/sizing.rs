@@ -281,7 +281,7 @@ impl Report {
                         details { summary { (name) } (curves) }
                     }
                 }
-                (crate::summary::tally_section(&self.tally))
+                (crate::summary::tally_section(&self.tally, &[]))
             }
         };
         document("detsim bench --outages", STYLE, &body)

@@ -1,170 +1,166 @@
-//! The HTML report of a nightly run: its verdict, trend, changes and failures.
+//! The HTML report of a nightly run.
 
 use maud::{Markup, html};
 
+use detsim_measure::benchmark::Unit;
+use detsim_record::words::seconds;
+use detsim_results::nights::{FailureHistory, failure_histories};
+
 use super::Report;
-use super::changes::changes;
+use super::news::{label, test_title, title};
+use super::trends::colour;
 use crate::cells;
-use crate::render::html::{address, document};
+use crate::measured::show;
+use crate::render::html::{COPY, address, command, document, measurements, prose, script};
 use crate::render::plot::{Line, Plot, Point};
 use crate::render::table::{Column, Table};
-use detsim_record::Verdict;
-use detsim_record::words::seconds;
-use detsim_results::nights::{FailureHistory, Night, failure_histories, verdict};
-
-/// Maximum number of failures with a line of their own in the plot.
-const LINES_MAX: usize = 5;
+use crate::summary::tally_section;
 
 impl Report<'_> {
     /// The self-contained page. `runs` is the relative path of the page of the night's runs.
     pub fn page(&self, runs: &str) -> String {
-        let heading = self.heading();
-        let recent = self.recent();
-        let nights: Vec<&Night> = recent.iter().map(|(night, _)| *night).collect();
-        let (tally, limits) = self.tally_and_limits();
+        let night = self.tonight();
+        let (red, muted): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(|it| it.is_red);
+        let mut figures = self.extent();
+        figures.extend(night.tally.servers.iter().map(|server| ("server", server.clone())));
+        let colour = colour(self.nights);
         let body = html! {
             header {
-                h1 class=(class(verdict(self.nights))) { (heading) }
-                p.rest { (self.extent()) }
+                span class={ "verdict " (class(colour)) } { (colour) }
+                h1 { (self.name()) ": " (self.outcome()) }
+                (measurements(&figures))
             }
             main {
-                (crate::summary::tally_section(&tally))
-                section {
-                    h2 { "Failed runs by night" }
-                    (self.failures_plot(&nights))
-                    p.nights { "Verdicts " @for (night, verdict) in &recent {
-                        span class=(class(*verdict)) title=(colour(*verdict)) { (night.number) } " "
-                    } }
+                @for history in &red { (self.failure(history)) }
+                @if let Some((how, lines)) = self.remedy() {
+                    section { p { (how) } @for line in lines { (command(&line)) } }
                 }
-                (list("What changed", &changes(self.nights)))
-                (self.failures())
-                (list("Warnings", &self.warnings))
-                (list("Remarks", &self.tonight().remarks))
-                (list(super::report::LIMITS, &limits))
-                section {
-                    h2 { "Coverage" }
-                    p.explanation { (self.coverage()) ". " a href=(address(runs)) { "All runs" } }
-                    @for (title, table) in self.details() {
-                        details { summary { (title) } (table) }
-                    }
+                @for history in &muted { (self.failure(history)) }
+                (list("What else has changed", &self.other_news()))
+                (list("Warnings", &[&self.warnings[..], &night.remarks].concat()))
+                (self.plots())
+                (tally_section(&night.tally, &night.limits))
+                (self.tables())
+                details {
+                    summary { "Coverage" }
+                    p.explanation { (self.coverage()) }
+                    @if let Some(code) = self.code { (crate::sweep::code::section(code)) }
                 }
-                @if let Some(code) = self.code { (crate::sweep::code::section(code)) }
-                (self.history(&recent, &nights))
+                p.explanation { a href=(address(runs)) { "All of tonight's runs" } }
             }
+            (script(&[COPY]))
         };
-        document(&heading, crate::sweep::STYLE, &body)
+        document(&self.heading(), crate::sweep::STYLE, &body)
     }
 
-    fn failures_plot(&self, nights: &[&Night]) -> Markup {
-        let mut failures = failure_histories(self.nights);
-        failures.retain(|it| it.last >= nights[0].number);
-        let mut series = Vec::new();
-        if failures.is_empty() || failures.len() > LINES_MAX {
-            series.push(("all failures", nights.iter().map(|it| it.failed_runs()).collect()));
-        }
-        for history in failures.iter().take(LINES_MAX) {
-            let failures = nights.iter().map(|night| night.failures.get(history.name));
-            series.push((
-                history.name,
-                failures
-                    .map(|failure| failure.map_or(0, |failure| failure.runs_with_replay()))
-                    .collect(),
-            ));
-        }
-        plot("failed runs by night", nights, &series)
-    }
-
-    fn failures(&self) -> Markup {
-        let open = self.open();
-        html! { @if !open.is_empty() { section {
-            h2 { "Failures" }
-            @for history in &open { (self.failure(history)) }
-            @if let Some((how, lines)) = self.remedy() {
-                p.explanation { (how) }
-                pre.scrolls { (lines.join("\n")) }
-            }
-        } } }
-    }
-
-    fn failure(&self, it: &FailureHistory<'_>) -> Markup {
-        // The page of an earlier night is in that night's folder.
-        let page = it.failure.page.as_deref().filter(|_| it.state.is_seen());
-        html! { article.failure.acknowledged[!it.is_red] {
-            h3 { a href=[page.map(address)] { (it.name) } }
-            p.explanation { (it.failure.explanation) }
-            p.rest { (self.status(it)) }
-            @if !it.failure.needs.is_empty() { p.rest { "needs " (it.failure.needs) } }
-            p.command { code { (it.failure.command) } }
-            @if let Some(bundle) = it.failure.bundle.as_deref().filter(|_| it.state.is_seen()) {
-                p.rest { "On another machine, replay " a href=(address(bundle)) { (bundle) } "." }
+    fn failure(&self, history: &FailureHistory<'_>) -> Markup {
+        let failure = history.failure;
+        html! { article.finding.expected[!history.is_red] {
+            h2 { (label(history)) ": " span { (title(history)) } }
+            p.sentence { (prose(&failure.explanation)) }
+            p.what { (prose(&self.status(history))) }
+            (command(&failure.command))
+            p {
+                @if let Some(page) = &failure.page { a href=(address(page)) { "Report of the run" } }
+                @if let Some(bundle) = &failure.bundle {
+                    " · " a href=(address(bundle)) { "Bundle for another machine" }
+                }
             }
         } }
     }
 
-    fn history(&self, recent: &[(&Night, Verdict)], nights: &[&Night]) -> Markup {
+    fn plots(&self) -> Markup {
+        let nights = self.recent();
+        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failed_runs() as f64)));
+        html! { section {
+            h2 { "Trends" }
+            p.nights { "Nights " @for (night, colour) in nights.iter().zip(self.colours()) {
+                span class=(class(colour)) title=(colour) { (night.number) } " "
+            } }
+            @if failed.iter().flatten().any(|runs| *runs > 0.0) && nights.len() > 1 {
+                (self.plot("Failed runs", &failed, &|runs| runs.to_string()))
+            }
+            @for test in self.tonight().measured.keys() {
+                h3 { "Performance of " (test_title(test)) ", as the median of each night" }
+                div.figures { @for series in self.series(test) {
+                    @let unit = series.figure.unit;
+                    @let rate = if unit == Unit::Rate { " rate" } else { "" };
+                    @let name = format!("{}{rate}", series.figure.name);
+                    (self.plot(&name, &series.medians, &|value| show(unit, value)))
+                } }
+            }
+        } }
+    }
+
+    /// A plot of one value for each recent night, on an axis that begins at zero.
+    fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
+        let nights = self.recent();
+        let most =
+            values.iter().flatten().filter(|it| it.is_finite()).fold(0.0, |most, it| it.max(most));
+        let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
+        let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
+            let value = (*value)?;
+            let tooltip = format!("night {}: {}", night.number, show(value));
+            Some(Point { at: (x(index), (value / most).min(1.0)), tooltip })
+        });
+        let plot = Plot {
+            label: name,
+            x_labels: nights
+                .iter()
+                .enumerate()
+                .map(|(index, it)| (x(index), it.number.to_string()))
+                .collect(),
+            y_labels: vec![(0.0, "0".to_owned()), (1.0, show(most))],
+            lines: vec![Line { name: String::new(), points: points.collect() }],
+            ..Plot::default()
+        };
+        let tonight = values.last().copied().flatten().map(show).unwrap_or_default();
+        html! { div { p.rest { (name) ": " b { (tonight) } " tonight" } (plot.svg()) } }
+    }
+
+    fn tables(&self) -> Markup {
         let text = Column::text;
         let number = Column::number;
-        let mut table = Table::new([
+        let night = self.tonight();
+        let mut tests = Table::new([text("scenario"), number("runs")]);
+        night.tests.iter().for_each(|(test, runs)| tests.row(cells![test_title(test), *runs]));
+        let mut nights = Table::new([
             number("night"),
             text("verdict"),
             number("runs"),
             number("failed"),
-            number("cpu s per run"),
-            text("build"),
+            number("CPU s"),
+            text("commit"),
         ]);
-        for (night, verdict) in recent.iter().rev() {
-            let runs = night.runs();
-            let failed = night.failed_runs();
-            let cost = seconds(night.cpu_ns / runs.max(1), 2);
-            table.row(cells![night.number, colour(*verdict), runs, failed, cost, night.build()]);
+        for (night, colour) in self.recent().iter().zip(self.colours()).rev() {
+            let cpu = seconds(night.cpu_ns, 0);
+            nights.row(cells![
+                night.number,
+                colour,
+                night.runs(),
+                night.failed_runs(),
+                cpu,
+                &night.commit
+            ]);
         }
         let mut failures =
             Table::new([text("failure"), text("status"), number("nights"), number("runs")]);
         for history in failure_histories(self.nights) {
             let nights = format!("{}..{}", history.first, history.last);
-            failures.row(cells![history.name, history.state.describe(), nights, history.runs]);
+            failures.row(cells![title(&history), history.state.describe(), nights, history.runs]);
         }
-        let of = |what, figure: fn(&Night) -> u64| {
-            plot(what, nights, &[(what, nights.iter().map(|night| figure(night)).collect())])
-        };
-        html! { section {
-            h2 { "History" }
-            details {
-                summary { "Nights" }
-                (of("runs", Night::runs)) (of("goals reached", Night::goals_reached)) (table)
-            }
-            @if !failures.is_empty() { details { summary { "All failures so far" } (failures) } }
+        html! { @for (name, table) in [("Scenarios", tests), ("Nights", nights), ("All failures so far", failures)] {
+            @if !table.is_empty() { details { summary { (name) } (table) } }
         } }
     }
 }
 
-fn colour(verdict: Verdict) -> &'static str {
-    if verdict == Verdict::Passed { "green" } else { "red" }
-}
-
-fn class(verdict: Verdict) -> &'static str {
-    if verdict == Verdict::Passed { "passed" } else { "safety" }
+fn class(colour: &str) -> &'static str {
+    if colour == "green" { "passed" } else { "safety" }
 }
 
 fn list(heading: &str, items: &[String]) -> Markup {
     html! { @if !items.is_empty() {
-        section { h2 { (heading) } ul { @for item in items { li { (item) } } } }
+        section { h2 { (heading) } ul { @for item in items { li { (prose(item)) } } } }
     } }
-}
-
-/// A line for each named series, which has a value for each night.
-fn plot(label: &str, nights: &[&Night], series: &[(&str, Vec<u64>)]) -> Markup {
-    let most = series.iter().flat_map(|(_, values)| values).fold(1, |most, it| most.max(*it));
-    let x = |at: usize| (at as f64 + 0.5) / nights.len() as f64;
-    let line = |(name, values): &(&str, Vec<u64>)| {
-        let points = values.iter().zip(nights).enumerate().map(|(at, (value, night))| {
-            let tooltip = format!("night {}, {}: {value}", night.number, night.build());
-            Point { at: (x(at), *value as f64 / most as f64), tooltip }
-        });
-        Line { name: (*name).to_owned(), points: points.collect() }
-    };
-    let x_labels = nights.iter().enumerate().map(|(at, night)| (x(at), night.number.to_string()));
-    let y_labels = vec![(0.0, "0".to_owned()), (1.0, most.to_string())];
-    let lines = series.iter().map(line).collect();
-    Plot { label, x_labels: x_labels.collect(), y_labels, lines, ..Plot::default() }.svg()
 }

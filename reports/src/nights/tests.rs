@@ -5,19 +5,15 @@ use detsim_results::nights::*;
 
 use super::*;
 
+const BUG: &[(&str, u64)] = &[("bug", 10)];
+
 /// Nights of 1000 generated runs each, given as failures with their numbers of failed runs.
 fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
+    let explanation = "a write of `k` was <lost>";
+    let command = "detsim replay swarm --seed 7";
     let failure = |runs| Failure {
-        test: GENERATED.to_owned(),
-        verdict: Verdict::Safety,
         runs,
-        seed: 7,
-        explanation: "a write was <lost>".to_owned(),
-        needs: "3 members".to_owned(),
-        command: "detsim replay swarm --seed 7".to_owned(),
-        page: None,
-        bundle: None,
-        plan: String::new(),
+        ..Failure::new(GENERATED, Verdict::Safety, explanation.to_owned(), command.to_owned())
     };
     let night = |(number, failed): (u64, &&[(&str, u64)])| Night {
         number,
@@ -31,12 +27,14 @@ fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
     (1..).zip(failed).map(night).collect()
 }
 
-fn acknowledge(night: &mut Night, failure: &str) {
-    night.acknowledged = [(failure.to_owned(), "known".to_owned())].into();
+fn mute(nights: &mut [Night], failure: &str, reason: &str) {
+    for night in nights {
+        night.muted = [(failure.to_owned(), reason.to_owned())].into();
+    }
 }
 
 fn report(nights: &[Night]) -> Report<'_> {
-    Report { nights, shard: None, file: "known.txt", warnings: Vec::new(), goals: &[], code: None }
+    Report { nights, shard: None, file: "muted.txt", warnings: Vec::new(), code: None }
 }
 
 /// `X` for each red night, `.` for each green one.
@@ -50,15 +48,53 @@ fn states(nights: &[Night]) -> Vec<(&str, FailureStatus)> {
 }
 
 #[test]
-fn a_failure_is_red_until_its_last_occurrence_is_acknowledged() {
-    let bug: &[(&str, u64)] = &[("bug", 10)];
-    let mut nights = nights(&[&[], bug, bug, &[], &[], &[], bug, bug, bug]);
-    assert_eq!(verdicts(&nights), ".XXXXXXXX");
-    acknowledge(&mut nights[4], "bug");
-    acknowledge(&mut nights[7], "bug");
-    acknowledge(&mut nights[8], "another");
-    assert_eq!(verdicts(&nights), ".XXX..X.X");
-    assert_eq!(states(&nights[..7]), [("bug", FailureStatus::Back)]);
+fn a_night_is_red_only_if_a_failure_occurs_in_it_that_is_not_muted() {
+    let mut nights = nights(&[&[], BUG, BUG, BUG, BUG, &[]]);
+    assert_eq!(verdicts(&nights), ".XXXX.");
+    mute(&mut nights[2..4], "bug", "known");
+    mute(&mut nights[4..], "another", "known");
+    assert_eq!(verdicts(&nights), ".X..X.");
+}
+
+#[test]
+fn a_mute_ends_when_its_failure_is_resolved_and_a_new_line_mutes_the_return() {
+    let mut nights = nights(&[BUG, BUG, &[], BUG, BUG, BUG]);
+    mute(&mut nights[1..], "bug", "known");
+    assert_eq!(verdicts(&nights), "X..XXX");
+    assert_eq!(states(&nights[..4]), [("bug", FailureStatus::Back)]);
+    mute(&mut nights[5..], "bug", "it is back");
+    assert_eq!(verdicts(&nights), "X..XX.");
+    // A line that was written after the fix is no more about the return than an older one.
+    nights.iter_mut().take(3).for_each(|night| night.muted.clear());
+    assert_eq!(verdicts(&nights), "XX.XX.");
+}
+
+#[test]
+fn a_mute_lasts_while_a_rare_failure_is_not_resolved() {
+    let rare: &[(&str, u64)] = &[("bug", 1)];
+    let mut nights = nights(&[rare, &[], &[], rare]);
+    mute(&mut nights[1..], "bug", "known");
+    assert_eq!(verdicts(&nights), "X...");
+    nights[2].refuted.insert("bug".to_owned());
+    assert_eq!(verdicts(&nights), "X..X");
+}
+
+#[test]
+fn a_mute_covers_neither_a_much_worse_value_nor_another_expectation() {
+    let with = |values: [&[(&str, i64)]; 4]| {
+        let mut nights = nights(&[BUG; 4]);
+        mute(&mut nights[1..], "bug", "known");
+        for (night, values) in nights.iter_mut().zip(values) {
+            let values = values.iter().map(|(statement, value)| ((*statement).to_owned(), *value));
+            night.failures.get_mut("bug").unwrap().expectations = values.collect();
+        }
+        verdicts(&nights)
+    };
+    let p99 = |value| [("expect p99", value)];
+    assert_eq!(with([&p99(30), &p99(40), &p99(50), &p99(25)]), "X.X.", "it must not creep");
+    assert_eq!(with([&p99(-100), &p99(-60), &p99(-40), &p99(-200)]), "X.X.", "a throughput");
+    assert_eq!(with([&p99(30), &[("expect p50", 1)], &p99(30), &p99(i64::MAX)]), "XX.X");
+    assert_eq!(with([&[], &p99(30), &p99(30), &p99(952)]), "X..X", "an older archive");
 }
 
 #[test]
@@ -86,17 +122,25 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
         ]
     );
     assert_eq!(
-        changes::changes(&nights),
-        ["New: new", "Seen again: seldom", "Resolved: often", "Resolved: once"]
+        report(&nights).other_news(),
+        ["Resolved: often in generated scenarios", "Resolved: once in generated scenarios"]
     );
 }
 
 #[test]
-fn runs_of_other_tests_resolve_nothing() {
+fn neither_other_tests_nor_an_incomplete_night_resolve_a_failure() {
     let mut nights = nights(&[&[("bug", 500)], &[]]);
+    nights[1].gaps.push(INTERRUPTED.to_owned());
+    assert_eq!(states(&nights), [("bug", FailureStatus::Silent(6))]);
     nights[1].tests = [("other.scenario".to_owned(), 1_000)].into();
-    assert_eq!(states(&nights), [("bug", FailureStatus::Untested)]);
-    assert_eq!(changes::changes(&nights), ["Newly run: other.scenario", "No longer run: swarm"]);
+    assert_eq!(
+        report(&nights).other_news(),
+        [
+            "Not run: bug in generated scenarios",
+            "Newly run: other.scenario",
+            "No longer run: generated scenarios"
+        ]
+    );
 }
 
 #[test]
@@ -104,43 +148,44 @@ fn a_blind_or_incomplete_night_is_red_in_every_report() {
     let mut nights = nights(&[&[]]);
     (nights[0].is_blind, nights[0].gaps) = (true, vec!["shard 2/2 is missing".to_owned()]);
     let report = report(&nights);
-    for text in [report.heading(), report.junit(), report.annotations()] {
+    for text in [report.heading(), report.junit(), report.annotations(), report.page("")] {
         assert!(text.contains(BLIND) && text.contains("shard 2/2 is missing"), "{text}");
     }
     assert_eq!(verdict(&nights), Verdict::Harness);
 }
 
 #[test]
-fn ci_reports_tell_red_from_acknowledged_failures() {
+fn ci_reports_tell_red_from_muted_failures() {
     let mut nights = nights(&[&[("old", 500)], &[("old", 500), ("new", 1)]]);
-    acknowledge(&mut nights[1], "old");
+    mute(&mut nights[1..], "old", "known");
     nights[1].coverage.goals = [("split-vote".to_owned(), 3)].into();
     let report = report(&nights);
-    assert_eq!(
-        report.annotations(),
-        "::error title=new (new)::a write was <lost>%0Adetsim replay swarm --seed 7\n\
-         ::warning title=old (ongoing)::a write was <lost>%0Adetsim replay swarm --seed 7\n"
-    );
+    let annotations = report.annotations();
+    let titles = Vec::from_iter(annotations.lines().filter_map(|it| it.split("::").nth(1)));
+    let expected = [
+        "error title=new in generated scenarios (new)",
+        "warning title=old in generated scenarios (muted)",
+    ];
+    assert_eq!(titles, expected);
     let xml = report.junit();
-    assert!(xml.contains("tests=\"5\" failures=\"1\" errors=\"0\" skipped=\"1\""), "{xml}");
+    assert!(xml.contains("tests=\"3\" failures=\"2\" errors=\"0\" skipped=\"1\""), "{xml}");
     let json: serde_json::Value = serde_json::from_str(&report.json()).unwrap();
     assert_eq!(json["verdict"], "safety");
     assert_eq!(json["failures"][0]["fails_the_night"], true);
 }
 
 #[test]
-fn markdown_and_page_begin_with_verdict_trend_and_changes() {
-    let nights = nights(&[&[], &[("new", 4)]]);
-    let assert_order = |text: String, parts: &[&str]| {
-        let positions: Vec<_> = parts.iter().map(|part| text.find(part)).collect();
+fn every_report_begins_with_the_failure_and_what_to_do_and_then_shows_trends() {
+    let nights = nights(&[&[], &[("bug", 4)]]);
+    let report = report(&nights);
+    let page = report.page("runs.html");
+    let body = page.split_once("<body>").unwrap().1.to_owned();
+    assert!(body.contains("<code>k</code> was &lt;lost&gt;") && !body.contains('`'), "{body}");
+    let texts = [Format::Plain, Format::Markdown].map(|format| report.text(format));
+    for text in texts.into_iter().chain([body]) {
+        let parts =
+            ["1 new failure", "a write of", "detsim replay", "bug  # seen in night 2", "rend"];
+        let positions = Vec::from_iter(parts.iter().map(|part| text.find(part)));
         assert!(positions[0].is_some() && positions.is_sorted(), "{positions:?} in {text}");
-    };
-    let verdict = "Night 2: red, 1 failure is not acknowledged";
-    let rest =
-        ["What changed", "New: new", "new  # first seen in night 2", "<summary>Coverage goals"];
-    let markdown = report(&nights).text(Format::Markdown);
-    assert_order(markdown, &[&[verdict, "bar [0, 4]", "🟩🟥"], &rest[..]].concat());
-    let page = report(&nights).page("runs.html");
-    assert!(page.contains("a write was &lt;lost&gt;"));
-    assert_order(page, &[&[verdict, "<svg"], &rest[..]].concat());
+    }
 }

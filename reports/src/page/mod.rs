@@ -29,18 +29,23 @@ use detsim_results::command;
 pub use sections::plan_of;
 
 /// In page order: at load time, a script may use only those before it.
-const SCRIPTS: [&str; 8] = [
+const SCRIPTS: [&str; 9] = [
     include_str!("data.js"),
     include_str!("scroll.js"),
     include_str!("latency.js"),
     include_str!("lanes.js"),
     include_str!("timeline.js"),
     include_str!("lists.js"),
+    crate::render::html::COPY,
     include_str!("start.js"),
     include_str!("logs.js"),
 ];
-const STYLE: &str =
-    concat!(include_str!("../render/page.css"), include_str!("run.css"), include_str!("logs.css"));
+const STYLE: &str = concat!(
+    include_str!("../render/page.css"),
+    include_str!("../render/verdict.css"),
+    include_str!("run.css"),
+    include_str!("logs.css")
+);
 
 /// The page of a run.
 pub fn page(run: &RunRecord) -> String {

@@ -135,16 +135,6 @@ for (const box of document.querySelectorAll(".finding")) {
 }
 // The order ends at the right.
 for (const figure of document.querySelectorAll(".order > .scrolls")) figure.scrollLeft = figure.scrollWidth;
-byId("copy").addEventListener("click", async (event) => {
-  const code = byId("command");
-  try {
-    await navigator.clipboard.writeText(code.textContent);
-    event.target.textContent = "copied";
-  } catch {
-    // Without permission the text is selected, to be copied by hand.
-    getSelection().selectAllChildren(code);
-  }
-});
 window.addEventListener("hashchange", follow);
 window.addEventListener("resize", fit);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", fit);

@@ -142,7 +142,7 @@ impl Report {
                 (self.cluster.section())
                 (folded("How the simulated cluster differs from yours", &self.changes))
                 (folded("Files that were read", &self.read))
-                (crate::summary::tally_section(&self.tally))
+                (crate::summary::tally_section(&self.tally, &[]))
                 @if let Some(backup) = &self.backup { (backup.section()) }
             }
         };

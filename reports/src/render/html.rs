@@ -11,6 +11,9 @@ use serde::Serialize;
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
                       img-src data:; base-uri 'none'; form-action 'none'";
 
+/// The script behind the buttons of [`command`].
+pub const COPY: &str = include_str!("copy.js");
+
 /// A self-contained HTML document. Its content security policy forbids external resources. Control
 /// and invisible characters are shown as code points.
 pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
@@ -82,6 +85,18 @@ pub fn address(path: &str) -> String {
 /// Named figures, as in a page's header.
 pub fn measurements(measurements: &[(&str, String)]) -> Markup {
     html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
+}
+
+/// A sentence, in which the parts between backticks are code.
+pub fn prose(text: &str) -> Markup {
+    html! { @for (index, part) in text.split('`').enumerate() {
+        @if index % 2 == 1 { code { (part) } } @else { (part) }
+    } }
+}
+
+/// A command with a button that copies it. The page needs the script [`COPY`].
+pub fn command(text: &str) -> Markup {
+    html! { p.command { code { (text) } button type="button" { "copy" } } }
 }
 
 /// A whole number with thin spaces between thousands.

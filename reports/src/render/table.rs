@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use maud::{Markup, Render, html};
 
-use crate::render::html::{address, grouped};
+use crate::render::html::{address, grouped, prose};
 
 /// Columns with headings, and rows with one cell for each column.
 #[derive(Clone, Debug)]
@@ -186,7 +186,7 @@ impl Render for Table {
                             }
                         }
                         Row::Heading(text) => tr.heading { th colspan=(span) { (text) } }
-                        Row::Note(text) => tr.note { td colspan=(span) { (text) } }
+                        Row::Note(text) => tr.note { td colspan=(span) { (prose(text)) } }
                     }
                     "\n"
                 } }

@@ -64,7 +64,7 @@ impl Catalog {
         let Some((number, (_, entry))) = known else { return html! { (name) } };
         html! {
             a href={ (FILE) "#s" (number) } { (name) }
-            p.description { (entry.description) }
+            p.description { (crate::render::html::prose(&entry.description)) }
         }
     }
 

@@ -16,7 +16,7 @@ use maud::{Markup, html};
 
 use self::catalog::Catalog;
 use crate::cells;
-use crate::render::html::{self, address, document, grouped, script};
+use crate::render::html::{self, address, document, grouped, prose, script};
 use crate::render::table::{Cell, Column, Table};
 use crate::summary::{Group, clock, groups, verdicts};
 use detsim_record::Verdict;
@@ -24,8 +24,11 @@ use detsim_record::words::seconds;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-pub(crate) const STYLE: &str =
-    concat!(include_str!("../render/page.css"), include_str!("sweep.css"));
+pub(crate) const STYLE: &str = concat!(
+    include_str!("../render/page.css"),
+    include_str!("../render/verdict.css"),
+    include_str!("sweep.css")
+);
 const SCRIPT: &str = include_str!("sweep.js");
 
 /// A scenario with more runs than this gets a proportional bar instead of one cell per run.
@@ -52,11 +55,11 @@ fn body(
     html! {
         (header(title, runs, measurements))
         main {
-            (failures(runs)) (crate::summary::tally_section(&Tally::of(runs)))
+            (failures(runs)) (crate::summary::tally_section(&Tally::of(runs), &[]))
             (app_goals(runs)) (second)
             (scenarios(runs, catalog)) (slowest(runs)) (last)
         }
-        (script(&[SCRIPT]))
+        (script(&[html::COPY, SCRIPT]))
     }
 }
 
@@ -92,8 +95,8 @@ fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
     measurements.extend(servers.into_iter().map(|server| ("server", server)));
     html! {
         header {
+            span class={ "verdict " (worst) } { (verdicts(&counts(runs.iter()))) }
             h1 { (title) }
-            p class={ "verdict " (worst) } { (verdicts(&counts(runs.iter()))) }
             (html::measurements(&[&measurements[..], more].concat()))
         }
     }
@@ -116,9 +119,9 @@ fn failures(runs: &[RunSummary]) -> Markup {
             p { (first.warnings.join(", ")) ": " code { (first.command) } }
         }
         @if groups.is_empty() {
-            p.nothing { "No run failed." }
+            p.sentence { "No run failed." }
         } @else {
-            section { h2 { "Failures" } @for group in &groups { (failure(group)) } }
+            section { @for group in &groups { (failure(group)) } }
         }
     }
 }
@@ -129,12 +132,10 @@ fn failure(group: &Group<'_>) -> Markup {
     let count = group.runs.len();
     let (listed, rest) = group.runs.split_at(count.min(LISTED_MAX));
     html! {
-        article.failure {
-            h3 {
-                span class={ "verdict " (verdict) } { (verdict) } " " (group.name) " "
-                span.count { (count) @if count == 1 { " run" } @else { " runs" } }
-            }
-            @if !shortest.explanation.is_empty() { p.explanation { (shortest.headline()) } }
+        article.finding {
+            h2 { (group.name) }
+            p.what { (verdict) " in " (detsim_record::words::counted(count, "runs")) }
+            p.sentence { (prose(shortest.headline())) }
             @if let Some(small) = &shortest.small {
                 p.explanation {
                     (small.verb()) " " a href=(address(&small.page)) { (small.needs) } ": "
@@ -145,7 +146,7 @@ fn failure(group: &Group<'_>) -> Markup {
                     }
                 }
             }
-            p.command { code { (shortest.command) } }
+            (html::command(&shortest.command))
             (failed_runs(listed))
             @if !rest.is_empty() {
                 p.rest {
@@ -284,7 +285,7 @@ mod tests {
     fn failures_are_grouped_with_links_to_their_pages() {
         let text = index("nightly", &runs(3), &Catalog::default(), &html! {});
         assert_eq!(text.matches("<article").count(), 1);
-        assert!(text.contains("linearizability/stale-read <span class=\"count\">2 runs</span>"));
+        assert!(text.contains("stale-read</h2><p class=\"what\">safety in 2 runs"));
         assert!(text.contains("<a href=\"./partition/leader%20%237.html\">7</a>"));
         assert!(text.contains("detsim replay partition/leader-isolated --seed 7"));
         assert!(text.contains("title=\"seed 3: passed\""));

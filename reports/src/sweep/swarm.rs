@@ -10,7 +10,7 @@ use super::requests;
 use super::results::{FeatureTally, Results};
 use super::{body, code, correlation, counts, overlaps};
 use crate::cells;
-use crate::render::html::{document, grouped};
+use crate::render::html::{document, grouped, prose};
 use crate::render::table::{Cell, Column, Table};
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
@@ -37,6 +37,8 @@ pub struct CoverageGoals<'a> {
     pub rules: Vec<String>,
     /// What the sweep cannot draw, each with its reason.
     pub left_out: Vec<String>,
+    /// What was changed or assumed when deployment files were read.
+    pub caveats: Vec<String>,
 }
 
 /// How many seeds reached each goal, in the goals' order.
@@ -83,7 +85,8 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 
 /// Lines on what was not drawn, was changed in the server, or was not measured.
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
-    let mut lines = Vec::from_iter(coverage.left_out.iter().map(|it| format!("not drawn: {it}")));
+    let mut lines = coverage.caveats.clone();
+    lines.extend(coverage.left_out.iter().map(|it| format!("not drawn: {it}")));
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
@@ -161,15 +164,18 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     let mut more = Vec::new();
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
     more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
-    more.push(("seeds until the last new coverage", grouped(results.last_new_coverage() as u64)));
     let own = html! {
         (super::situations::section(&results.runs))
         (correlation::section(&results.traits))
-        (overlaps::section(&results.goals, &coverage.states))
-        @if let Some(lines) = &results.code { (code::section(lines)) }
-        section { details {
-            summary { "Coverage: goals, features and requests" }
-            @for line in caveats(results, coverage) { p.rest { (line) } }
+    };
+    // Whoever gives a patch has asked which of its lines ran.
+    let has_patch = results.code.as_ref().is_some_and(|lines| lines.changed.is_some());
+    let last = html! {
+        section { details open[has_patch] {
+            summary { "Coverage: states, lines, goals, features and requests" }
+            @for line in caveats(results, coverage) { p.rest { (prose(&line)) } }
+            @if let Some(lines) = &results.code { (code::section(lines)) }
+            (overlaps::section(&results.goals, &coverage.states))
             div.pair {
                 (goals(&reached(results, &coverage.goals), results.runs.len()))
                 (features(results))
@@ -181,7 +187,7 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     document(
         title,
         super::STYLE,
-        &body(title, &results.runs, &super::Catalog::default(), &more, (&own, &html! {})),
+        &body(title, &results.runs, &super::Catalog::default(), &more, (&own, &last)),
     )
 }
 

@@ -12,13 +12,13 @@ use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::Usage;
-use crate::criteria::acknowledged::Acknowledgements;
+use crate::criteria::muted::Mutes;
 use crate::criteria::{CAVEATS, Criteria, REMARKS, UNTESTED};
 use crate::library::Loaded;
 use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
 
-/// The signature of runs which only `--fail-on caveats` objects to. Files of acknowledgements
+/// The signature of runs which only `--fail-on caveats` objects to. Files of muted failures
 /// have it, so it keeps the name that the option had in version 0.2.0.
 const STRICT: &str = "strict";
 /// That of runs which only `--fail-on remarks` objects to.
@@ -105,7 +105,7 @@ impl Demands {
         self.excused.extend(other.excused);
     }
 
-    /// Makes the runs undecided that fall short. `advice` says how to acknowledge that a scenario
+    /// Makes the runs undecided that fall short. `advice` says how to allow that a scenario
     /// tests nothing, or `None` if that has been done.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
@@ -150,15 +150,15 @@ fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
     (run.signature, run.explanation) = (signature.to_owned(), explanation);
 }
 
-/// Demands with the acknowledgements: what stands between runs and their command's exit code.
+/// Demands with the muted failures: what stands between runs and their command's exit code.
 #[derive(Debug, Default)]
 pub struct Gate {
     demands: Demands,
-    known: Acknowledgements,
+    known: Mutes,
 }
 
 impl Gate {
-    /// The gate of these demands, with the acknowledgements of the criteria.
+    /// The gate of these demands, with the muted failures of the criteria.
     pub fn new(demands: Demands, criteria: &Criteria) -> Gate {
         Gate { demands, known: criteria.known.clone() }
     }

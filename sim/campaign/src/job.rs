@@ -58,7 +58,7 @@ pub fn draw<'a>(
     let script = match &scenario.form {
         Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
         Form::Choices(template) => template.of_seed(seed),
-        Form::Profile(_) => {
+        Form::Profile(_) | Form::Cluster(_) => {
             draw_with(&choice.of(&scenario.name).swarm()?, choice, scenario, seed).script
         }
     };
@@ -71,6 +71,7 @@ pub fn draw_with(swarm: &Swarm, choice: &Choice, scenario: &Loaded, seed: u64) -
     let script = match &scenario.form {
         Form::Fixed | Form::Drawn => scenario.script.clone(),
         Form::Choices(template) => template.of_seed(seed),
+        Form::Cluster(cluster) => return swarm.draw_for(cluster, seed),
         Form::Profile(profile) => {
             let apps = AppSwarm { swarm, profile, vocabulary: scenario.registry.vocabulary() };
             return match baseline(swarm, choice, scenario) {
@@ -267,7 +268,7 @@ fn judged(
     let mut is_abandoned = false;
     let mut events = 0u64;
     let registry = registry.with_launchers(read_launcher);
-    let record = run::record(&registry, setup, world, &mut |world, until| {
+    let mut record = run::record(&registry, setup, world, &mut |world, until| {
         events += 1;
         let event = match events.is_multiple_of(EVENTS_PER_LOOK).then(memory::shortage).flatten() {
             Some(why) => {
@@ -281,6 +282,7 @@ fn judged(
             WorldEvent::Failed(WorldError::Harness(reason.clone()))
         })
     });
+    record.environment = choice.environment().cloned();
     if is_abandoned {
         // The history may be too large to be written.
         let record = if memory::shortage().is_some() {

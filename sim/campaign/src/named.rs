@@ -38,7 +38,9 @@ impl Named {
         let choice = context.choose(&loaded)?;
         let loaded = match seed {
             Some(seed) => draw(&choice, &loaded, seed)?.into_owned(),
-            None if loaded.template().is_some() => return Err(without_seed(named)),
+            None if loaded.template().is_some() || loaded.is_generator() => {
+                return Err(without_seed(named));
+            }
             None => loaded,
         };
         choice.require_programs(&loaded)?;

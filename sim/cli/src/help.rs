@@ -12,8 +12,8 @@ const JOBS: [(&str, &[(&str, &str)]); 4] = [
         &[
             ("run", "seed seeds budget server jobs junit accept fail-on"),
             ("sweep", "seeds budget server app copies shard dry-run junit"),
-            ("nightly", "budget seeds server archive acknowledged shard junit"),
-            ("merge", "out junit archive acknowledged"),
+            ("nightly", "budget seeds server archive muted shard junit"),
+            ("merge", "out junit archive muted"),
             ("enumerate", "seed members at budget server junit"),
             ("rehearse", "server upgrade-to backup restore-script only dry-run"),
             ("serve", "seed server tls"),

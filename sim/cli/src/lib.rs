@@ -65,9 +65,9 @@ enum Command {
     Merge(sweep::Merge),
     /// Sweep new seeds, and compare the failures with earlier nights.
     ///
-    /// An archive keeps the seeds and failures of every night. Earlier failures are replayed.
-    ///
-    /// Once a failure is found, every night fails until you list it in the `--acknowledged` file.
+    /// An archive keeps the seeds and failures of every night. A night fails if a failure occurs
+    /// that is not in the `--muted` file. Earlier failures are retried, and measured scenarios are
+    /// compared with earlier nights.
     Nightly(sweep::Nightly),
     /// Repeat one run from its seed, plan or bundle, and look inside it.
     ///

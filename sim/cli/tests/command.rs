@@ -124,13 +124,13 @@ fn a_plan_that_was_cut_short_is_refused() {
     workdir.write("it", "cluster n1\nstart all\nput k v\nget k; expect value=w\ncheck all\n");
     workdir.check("run it --seed 1 --shrink 0s --out out", 7, &[]);
     let plan = std::fs::read_to_string(workdir.0.join("out/it-1.plan")).unwrap();
-    for end in ["put k", "# The run stopped", "check all", "all\n# End", "of file"] {
+    for end in ["put k", "# The next line", "check all", "all\n# End", "of file"] {
         workdir.write("cut.plan", &plan[..plan.rfind(end).expect(end)]);
         for command in ["replay", "run", "shrink", "fmt"] {
             workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file was cut short"]);
         }
     }
-    let old = plan[..plan.find("# The run stopped").unwrap()].replace("format=2", "format=1");
+    let old = plan[..plan.find("# The next line").unwrap()].replace("format=2", "format=1");
     workdir.write("old.plan", old.trim_end());
     workdir.check("replay old.plan", 2, &["ends within a line"]);
     workdir.write("old.plan", &old.replace("value=w", "value=v"));

@@ -50,7 +50,7 @@ fn in_fresh_process(
     command.args(["--seed", &job.seed.to_string(), "--json", "--jobs", "1", "--out"]);
     command.arg(scratch.join("out"));
     // The arguments have all of the criteria, and no file may add to them.
-    command.args(choice.of(&job.scenario.name).arguments()).arg("--acknowledged=/dev/null");
+    command.args(choice.of(&job.scenario.name).arguments()).arg("--muted=/dev/null");
     let trace = scratch.join("trace");
     if keep == Keep::Trace {
         command.arg("--trace").arg(&trace);

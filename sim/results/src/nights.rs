@@ -1,24 +1,24 @@
 //! The results of nightly runs ("nights"), and the status of each failure across them.
 //!
-//! A failure keeps every night red until a user acknowledges it, even if it does not recur. The
-//! acknowledgement must be present in the night that last saw the failure, or in a later night.
+//! A night is red if a failure occurs in it that is not muted. A mute covers what its author could
+//! see: the failure as it was in the last night before the line was written. It covers no further
+//! expectation, no much worse value, and no return of the failure after it was resolved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::tally::GENERATED;
 use crate::tally::Tally;
 use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 
-/// The test that consists of generated scenarios in the loop world.
-pub const GENERATED: &str = "swarm";
 /// The gap of a night that a signal has ended.
-pub const INTERRUPTED: &str = "the night was interrupted, and is not archived";
+pub const INTERRUPTED: &str = "the night was interrupted";
 
 /// The results of one nightly run. A *test* is a scenario on a kind of server: `swarm`,
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Night {
     /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,8 +45,15 @@ pub struct Night {
     pub cpu_ns: u64,
     /// Failures by `failure_name`.
     pub failures: BTreeMap<String, Failure>,
-    /// The acknowledged failures, with the reasons given.
-    pub acknowledged: BTreeMap<String, String>,
+    /// The failures that the user has muted, with the reasons given.
+    #[serde(rename = "acknowledged")]
+    pub muted: BTreeMap<String, String>,
+    /// The failures that a retry or a measurement has shown to be gone.
+    #[serde(default)]
+    pub refuted: BTreeSet<String>,
+    /// The performance of each test that is measured.
+    #[serde(default)]
+    pub measured: BTreeMap<String, Measured>,
     /// The servers, verdicts, known defects and remarks of the runs.
     #[serde(default)]
     pub tally: Tally,
@@ -69,6 +76,26 @@ pub struct Night {
     pub limits: Vec<String>,
 }
 
+/// Figures by names such as `write.p99_ns`. `None` stands for a request that was not served.
+pub type Figures = BTreeMap<String, Option<f64>>;
+
+/// The performance of one test in one night.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Measured {
+    /// The figures of each run.
+    pub runs: Vec<Figures>,
+    /// The simulation version; `None` for real processes.
+    pub simulation: Option<u32>,
+    /// The programs that were measured, with the beginnings of their checksums.
+    pub binary: String,
+    /// The lines of its scenario.
+    pub script: Vec<String>,
+    /// The command that shows such figures in detail.
+    pub command: String,
+    /// The night with which the next one is compared.
+    pub baseline: u64,
+}
+
 /// What the runs of a night reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
@@ -85,7 +112,7 @@ pub struct Failure {
     pub test: String,
     /// The worst verdict among them.
     pub verdict: Verdict,
-    /// Their number; 0 if only the replay of an earlier night's run failed.
+    /// Their number; 0 if it showed only in a retry or a measurement.
     pub runs: u64,
     /// The seed of the shortest. The other fields are about that run too.
     #[serde(default)]
@@ -102,13 +129,22 @@ pub struct Failure {
     /// The path of its bundle, relative to that night's report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
-    /// A script that reproduces it, if its scenario was generated: another build may generate
-    /// another from the same seed.
+    /// Its shrunk scenario, or else the plan of a generated one: another build may generate another
+    /// scenario from the same seed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub plan: String,
+    /// With how many of eight other seeds that scenario has failed too.
+    #[serde(default)]
+    pub failing_seeds: u64,
+    /// A digest of the user's scenario, which shows whether that has changed since.
+    #[serde(default)]
+    pub source: u64,
+    /// The statements that have failed, each with its worst `Unmet::badness`.
+    #[serde(default)]
+    pub expectations: BTreeMap<String, i64>,
 }
 
-/// What tells a failure from others, and what a line of acknowledgement says. Many scenarios can
+/// What tells a failure from others, and what the line says that mutes it. Many scenarios can
 /// fail the same rule for different reasons, so each has its own failures.
 pub fn failure_name(signature: &str, test: &str) -> String {
     let location = if test == GENERATED { String::new() } else { format!(" in {test}") };
@@ -140,31 +176,42 @@ impl Night {
         self.failures.values().map(Failure::runs_with_replay).sum()
     }
 
-    /// The number of coverage goals that some run reached.
-    pub fn goals_reached(&self) -> u64 {
-        self.coverage.goals.values().filter(|runs| **runs > 0).count() as u64
+    /// Whether a signal has ended it.
+    pub fn is_interrupted(&self) -> bool {
+        self.gaps.iter().any(|gap| gap == INTERRUPTED)
     }
 
-    /// The reason for which a failure was acknowledged, if it was.
+    /// The reason for which a failure was muted, if it was.
     pub fn reason(&self, failure: &str) -> Option<&str> {
-        self.acknowledged.get(failure).map(String::as_str)
+        self.muted.get(failure).map(String::as_str)
     }
 
-    /// Why the night is red whatever was acknowledged.
+    /// Why the night is red whatever was muted.
     pub fn harness_faults(&self) -> impl Iterator<Item = &str> {
         self.gaps.iter().map(String::as_str).chain(self.is_blind.then_some(BLIND))
-    }
-
-    /// Describes the build under test.
-    pub fn build(&self) -> String {
-        match &*self.commit {
-            "" => format!("binary {}", self.binary),
-            commit => format!("commit {commit}, binary {}", self.binary),
-        }
     }
 }
 
 impl Failure {
+    /// A failure of a test, without any run.
+    pub fn new(test: &str, verdict: Verdict, explanation: String, command: String) -> Failure {
+        Failure {
+            test: test.to_owned(),
+            verdict,
+            runs: 0,
+            seed: 0,
+            explanation,
+            needs: String::new(),
+            command,
+            page: None,
+            bundle: None,
+            plan: String::new(),
+            failing_seeds: 0,
+            source: 0,
+            expectations: BTreeMap::new(),
+        }
+    }
+
     /// The number of failed runs, or 1 if only a replay failed.
     pub fn runs_with_replay(&self) -> u64 {
         self.runs.max(1)
@@ -212,6 +259,17 @@ impl FailureStatus {
     }
 }
 
+/// Why a line no longer mutes its failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lapse<'a> {
+    /// The failure was resolved, and has returned.
+    Returned,
+    /// This statement fails too.
+    Further(&'a str),
+    /// The value that this statement has measured is much worse than in that night.
+    Worse(&'a str, u64),
+}
+
 /// A failure over all nights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailureHistory<'a> {
@@ -221,6 +279,8 @@ pub struct FailureHistory<'a> {
     pub state: FailureStatus,
     /// Whether it fails the last night.
     pub is_red: bool,
+    /// Why it does, although a line mutes it.
+    pub lapse: Option<Lapse<'a>>,
     /// The first night it occurred.
     pub first: u64,
     /// The last night it occurred.
@@ -239,8 +299,16 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
             let first = night.number;
             let last = night.number;
             let state = FailureStatus::New;
-            let is_red = true;
-            let new = FailureHistory { name, state, is_red, first, last, runs: 0, failure };
+            let new = FailureHistory {
+                name,
+                state,
+                is_red: false,
+                lapse: None,
+                first,
+                last,
+                runs: 0,
+                failure,
+            };
             let history = all.entry(name).or_insert(new);
             history.runs += failure.runs;
             (history.last, history.failure) = (last, failure);
@@ -248,7 +316,12 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     }
     let mut all: Vec<FailureHistory<'_>> = all.into_values().collect();
     for history in &mut all {
-        (history.state, history.is_red) = (history.state(nights), history.is_red(nights));
+        history.state = history.state(nights);
+        if history.state.is_seen() {
+            let reason = nights.last().and_then(|tonight| tonight.reason(history.name));
+            history.lapse = reason.and_then(|reason| history.lapse(nights, reason));
+            history.is_red = reason.is_none() || history.lapse.is_some();
+        }
     }
     all.sort_by_key(|it| (!it.is_red, it.state, std::cmp::Reverse(it.failure.verdict), it.name));
     all
@@ -263,7 +336,7 @@ pub fn verdict(nights: &[Night]) -> Verdict {
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 
-impl FailureHistory<'_> {
+impl<'a> FailureHistory<'a> {
     fn state(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure has a night");
         match self.runs_missing(nights) {
@@ -280,24 +353,52 @@ impl FailureHistory<'_> {
         if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
 
-    fn is_red(&self, nights: &[Night]) -> bool {
-        let mut since = nights.iter().filter(|night| night.number >= self.last);
-        since.all(|night| night.reason(self.name).is_none())
+    /// Why the line with this reason does not mute tonight's occurrence, if it does not.
+    fn lapse(&self, nights: &[Night], reason: &str) -> Option<Lapse<'a>> {
+        let of = |index: &usize| nights[*index].failures.get(self.name);
+        let is_without = |night: &Night| night.reason(self.name) != Some(reason);
+        let written = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
+        let mut earlier = (0..written).rev().chain(written..nights.len());
+        let shown = earlier.find(|index| of(index).is_some())?;
+        let mut returns =
+            (shown + 1..nights.len()).filter(|it| of(it).is_some() && of(&(it - 1)).is_none());
+        if returns.any(|index| self.runs_missing(&nights[..index]) == Some(0)) {
+            return Some(Lapse::Returned);
+        }
+        // The nights of version 0.2.0 have no values.
+        let has_values = |index: &usize| of(index).is_some_and(|it| !it.expectations.is_empty());
+        let index = (shown..nights.len()).find(has_values)?;
+        let night = nights[index].number;
+        let muted = &of(&index)?.expectations;
+        self.failure.expectations.iter().find_map(|(statement, now)| match muted.get(statement) {
+            None => Some(Lapse::Further(statement)),
+            // A value that is worse by half is more than the difference between seeds.
+            Some(then) if *now > then.saturating_add(then.abs() / 2) => {
+                Some(Lapse::Worse(statement, night))
+            }
+            Some(_) => None,
+        })
     }
 
     /// How many more runs of its test must pass before it counts as resolved; `None` if it occurred
     /// in the last night, or never.
     ///
     /// A failure seen in `r` of `n` runs is resolved after `3 n / r` consecutive runs without it:
-    /// had nothing changed, that would happen one time in twenty (the rule of three).
+    /// had nothing changed, that would happen one time in twenty (the rule of three). An
+    /// incomplete night may not have retried it, and so does not count.
     fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
         let has = |night: &Night| night.failures.contains_key(self.name);
         let first = nights.iter().position(has)?;
         let last = nights.iter().rposition(has)?;
-        let runs = |of: &[Night]| of.iter().map(|it| it.runs_of(&self.failure.test)).sum::<u64>();
+        let runs: u64 = nights[first..=last].iter().map(|it| it.runs_of(&self.failure.test)).sum();
         let failures = nights.iter().filter_map(|night| night.failures.get(self.name));
         let failed: u64 = failures.map(|failure| failure.runs).sum();
-        let expected = (3 * runs(&nights[first..=last]) / failed.max(1)).max(1);
-        (last + 1 < nights.len()).then(|| expected.saturating_sub(runs(&nights[last + 1..])))
+        let expected = (3 * runs / failed.max(1)).max(1);
+        let later = nights[last + 1..].iter().filter(|night| night.gaps.is_empty());
+        let passed = later.map(|night| match night.refuted.contains(self.name) {
+            true => expected,
+            false => night.runs_of(&self.failure.test),
+        });
+        (last + 1 < nights.len()).then(|| expected.saturating_sub(passed.sum()))
     }
 }

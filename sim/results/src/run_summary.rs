@@ -52,9 +52,12 @@ pub struct RunSummary {
     /// The other violated rules, with their numbers of findings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consequences: Vec<(String, u64)>,
-    /// The signatures of the other violated assertions of applications.
+    /// The signatures of the failures that do not follow from the primary one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
+    /// The statements that have failed, if every seed runs the same ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmet: Vec<Unmet>,
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
@@ -82,6 +85,46 @@ pub struct RunSummary {
     /// The shrunk run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub small: Option<ShrunkRun>,
+}
+
+/// A statement of a scenario that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unmet {
+    /// The rule of its finding: `expect/latency`.
+    pub signature: String,
+    /// Its text.
+    pub statement: String,
+    /// What happened.
+    pub what: String,
+    /// For a limit, the measured value as `BudgetResult::badness` has it; otherwise 0.
+    pub badness: i64,
+}
+
+impl Unmet {
+    /// The failed expectations of a run, each once, except those that its scenario allows.
+    pub fn all(run: &RunRecord) -> Vec<Unmet> {
+        let mut named = BTreeSet::new();
+        let mut all = Vec::new();
+        for deviation in &run.execution.deviations {
+            let finding = deviation.finding();
+            let statement = deviation.statement.clone();
+            if finding.is_expectation()
+                && run.findings.contains(&finding)
+                && named.insert(statement.clone())
+            {
+                let limits =
+                    run.execution.budgets.iter().filter(|it| statement.ends_with(&it.budget));
+                let badness = limits.map(|limit| limit.badness).max().unwrap_or(0);
+                all.push(Unmet {
+                    signature: finding.signature(),
+                    statement,
+                    what: finding.explanation,
+                    badness,
+                });
+            }
+        }
+        all
+    }
 }
 
 /// A known defect that a run met.
@@ -156,6 +199,9 @@ pub struct ShrunkRun {
     /// Whether shrinking ran out of time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unfinished: bool,
+    /// With how many of eight other seeds it fails too, as far as that was tried.
+    #[serde(default)]
+    pub failing_seeds: u64,
     /// Its failure in one sentence.
     #[serde(default)]
     pub explanation: String,
@@ -213,6 +259,7 @@ impl RunSummary {
             explanation,
             consequences,
             also,
+            unmet: Vec::new(),
             remarks: run.remarks.clone(),
             app_goals: goals.map(|(goal, is_reached)| (goal.to_owned(), is_reached)).collect(),
             situations: (!run.history.apps.is_empty()).then(|| run.situations.clone()),
@@ -272,17 +319,33 @@ impl RunSummary {
         self.verdict > Verdict::Accepted
     }
 
-    /// The run once for each of its failures, so that acknowledging one hides no other.
+    /// The run once for each of its failures, so that muting one hides no other.
     pub fn by_failure(&self) -> Vec<RunSummary> {
         let own = RunSummary { also: Vec::new(), ..self.clone() };
-        let others = self.also.iter().map(|signature| RunSummary {
-            signature: signature.clone(),
-            explanation: format!(
-                "This failure occurred in a run whose main failure is {}.",
-                self.failure()
-            ),
-            small: None,
-            ..own.clone()
+        let mut others = BTreeSet::from_iter(&self.also);
+        others
+            .extend(self.unmet.iter().map(|it| &it.signature).filter(|it| **it != self.signature));
+        let others = others.into_iter().map(|signature| {
+            let (verdict, explanation) =
+                match self.unmet.iter().find(|it| it.signature == *signature) {
+                    Some(Unmet { what, .. }) => {
+                        (Verdict::Unmet, format!("The scenario's expectation was not met: {what}."))
+                    }
+                    None => (
+                        self.verdict,
+                        format!(
+                            "This failure occurred in a run whose main failure is {}.",
+                            self.failure()
+                        ),
+                    ),
+                };
+            RunSummary {
+                signature: signature.clone(),
+                verdict,
+                explanation,
+                small: None,
+                ..own.clone()
+            }
         });
         std::iter::once(own.clone()).chain(others).collect()
     }
@@ -351,7 +414,7 @@ struct Line<'a> {
     /// The failure in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     sentence: Option<String>,
-    /// The signatures of the other violated assertions of applications.
+    /// The signatures of the failures that do not follow from the primary one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     also: Vec<String>,
     trace_hash: Option<String>,
@@ -454,7 +517,7 @@ mod tests {
                 reason,
                 panicked: true,
                 expected: false,
-                causes: Vec::new(),
+                ..ProcessExit::default()
             });
             RunSummary::of(&run).signature
         };

@@ -11,6 +11,8 @@ use crate::run_summary::{DefectMet, RunSummary};
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 
+/// The name of all generated scenarios.
+pub const GENERATED: &str = "swarm";
 /// What a tally is called in a report.
 pub const HEADING: &str = "What was tested";
 /// How many remarks of a scenario are spelled out. Generated scenarios have thousands.
@@ -66,7 +68,8 @@ impl<T> Counted<T> {
 impl<T: fmt::Display> fmt::Display for Counted<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Counted { item, runs, scenario, seed } = self;
-        write!(f, "{item} ({}, first {scenario} with seed {seed})", counted(runs, "runs"))
+        let scenario = if scenario == GENERATED { String::new() } else { format!("{scenario} ") };
+        write!(f, "{item} ({}, first {scenario}with seed {seed})", counted(runs, "runs"))
     }
 }
 

@@ -1,10 +1,10 @@
 //! What counts as a failure. The user moves that line with two lists of words, `--accept` and
-//! `--fail-on`, which the file of acknowledgements can extend.
+//! `--fail-on`, which the file of muted failures can extend.
 //!
 //! Some words change how one run is judged. Those are written into its script, so that a saved plan
 //! replays with the same verdict. The others concern a whole job, and become its `Demands`.
 
-pub mod acknowledged;
+pub mod muted;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use detsim::language::{Script, did_you_mean};
 use detsim::run::{Options, WARNABLE};
 use detsim_record::{Policy, Unknown};
 
-use self::acknowledged::Acknowledgements;
+use self::muted::Mutes;
 use crate::Usage;
 
 /// In `--accept`, it takes back what generated scenarios accept by default.
@@ -48,12 +48,12 @@ pub struct Criteria {
     named: Vec<(String, bool)>,
     failing: BTreeSet<String>,
     /// The file, which also names the failures that nights have met before.
-    pub known: Acknowledgements,
+    pub known: Mutes,
 }
 
 impl Criteria {
-    /// Combines the words of `--accept` and `--fail-on` with those in a file of acknowledgements.
-    /// Without a `file`, that is `detsim-acknowledged.txt` if it exists.
+    /// Combines the words of `--accept` and `--fail-on` with those in a file of muted failures.
+    /// Without a `file`, that is `detsim-muted.txt` if it exists.
     ///
     /// # Errors
     ///
@@ -63,15 +63,13 @@ impl Criteria {
         fail_on: &[String],
         file: Option<&Path>,
     ) -> Result<Criteria, Usage> {
-        let known = Acknowledgements::read(file)?;
-        known.require_keywords()?;
+        let known = Mutes::read(file)?;
         let words = |keyword: &str, given: &[String]| {
             let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
             Vec::from_iter(given.chain(known.words(keyword)))
         };
         let mut criteria = Criteria::default();
-        for (index, (location, word)) in words(acknowledged::ACCEPT, accept).into_iter().enumerate()
-        {
+        for (index, (location, word)) in words(muted::ACCEPT, accept).into_iter().enumerate() {
             match word.split_once('=') {
                 Some((UNTESTED | STEP | FIELD, _)) => {
                     criteria.named.push((word, index >= accept.len()));
@@ -86,7 +84,7 @@ impl Criteria {
             }
             criteria.accepted.insert(word);
         }
-        for (location, word) in words(acknowledged::FAIL_ON, fail_on) {
+        for (location, word) in words(muted::FAIL_ON, fail_on) {
             let legal = [&[CAVEATS, REMARKS, WARNINGS, FINDINGS], WARNABLE].concat();
             if !legal.contains(&word.as_str()) {
                 let legal = legal.join(", ");

@@ -67,19 +67,18 @@ pub struct CriteriaArgs {
     /// which a scenario causes on purpose fails the run.
     #[arg(long, value_name = "WORDS", value_delimiter = ',')]
     fail_on: Vec<String>,
-    /// The file of problems that you know of.
+    /// The file of muted failures.
     ///
     /// A line such as `accept 15247` or `fail-on remarks` acts like the option with that name.
     /// Any other line names a failure that must not fail `nightly`. Keep the file under version
-    /// control. Default: `detsim-acknowledged.txt`, if it exists.
+    /// control. Default: `detsim-muted.txt`, if it exists.
     #[arg(long, value_name = "FILE")]
-    acknowledged: Option<PathBuf>,
+    muted: Option<PathBuf>,
 }
 
 impl Configure for CriteriaArgs {
     fn configure(&self, context: &mut Context) -> Result<(), Usage> {
-        context.criteria =
-            Criteria::new(&self.accept, &self.fail_on, self.acknowledged.as_deref())?;
+        context.criteria = Criteria::new(&self.accept, &self.fail_on, self.muted.as_deref())?;
         Ok(())
     }
 }

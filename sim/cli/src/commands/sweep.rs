@@ -78,7 +78,8 @@ pub struct Nightly {
     seeds: Option<NightSeeds>,
     #[command(flatten)]
     memory: ArchiveArgs,
-    /// Put the servers, applications, libraries and files of each failure into its bundle.
+    /// Put the servers, applications, libraries and files of each failure into its bundle. A
+    /// server that you have built yourself is always put there.
     #[arg(long)]
     with_files: bool,
     #[command(flatten)]
@@ -117,11 +118,14 @@ pub struct Merge {
 /// The options that sweeps and nights have in common.
 #[derive(Args, Debug)]
 struct SuiteArgs {
-    /// Scenarios, profiles or directories of them. Default: `swarm`.
+    /// Scenarios, directories, or your etcd's deployment files. Default: `swarm`.
     ///
     /// A scenario runs with every seed, or once if it names its own. For a profile, each seed
     /// generates a scenario around it. `swarm` rotates through the built-in profiles (`detsim list
     /// profiles`).
+    ///
+    /// Deployment files are those that `detsim rehearse` reads, such as a unit or manifests. Each
+    /// seed runs that cluster with another load and other faults.
     scenarios: Vec<String>,
     /// Run part I of N of the seeds here: `3/8`.
     ///

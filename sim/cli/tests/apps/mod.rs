@@ -179,9 +179,9 @@ fn every_violated_assertion_is_named() {
     }
     names_all(&text(&workdir.run(&["replay", "it.scenario", "--seed", "1"]).stdout));
     let known = "app/always (m0) in it.scenario # known\n";
-    std::fs::write(workdir.0.join("detsim-acknowledged.txt"), known).unwrap();
+    std::fs::write(workdir.0.join("detsim-muted.txt"), known).unwrap();
     let night = workdir.run(&["nightly", "it.scenario", "--seeds", "1", "--shrink", "0s"]);
-    assert!(text(&night.stdout).contains("red, 7 failures"), "{night:?}");
+    assert!(text(&night.stdout).contains("red, 7 new failures"), "{night:?}");
 }
 
 /// A scenario in which `etcd`, with these arguments, serves the `etcdctl` of other applications.

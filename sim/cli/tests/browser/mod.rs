@@ -160,6 +160,22 @@ fn every_kind_of_page_is_legible_and_works() {
         let page = browser.page_of(name, line);
         browser.add(name, &page);
     }
+    // The last of 60 nights has a regression, a broken limit, and a plot of each figure.
+    for night in 1..=60 {
+        let sync = if night < 58 { "1ms..2ms" } else { "30ms..40ms" };
+        let scenario = format!(
+            "cluster n1\ndisk all sync-latency={sync} usual\nstart all\nexpect all ready\n\
+             workload kv rate=50/s\nrun 500ms\nexpect p99 put < 20ms\n"
+        );
+        browser.workdir.write("load.scenario", &scenario);
+        let name = format!("night-{night}");
+        let page =
+            browser.page_of(&name, "nightly load.scenario --seeds 1 --shrink 0s --archive long");
+        assert!(!page.split_once("<main>").unwrap().1.contains('`'), "{page}");
+        if [1, 60].contains(&night) {
+            browser.add(&name, &page);
+        }
+    }
     browser.add("bench-process", &servers());
     let defects = browser.defects();
     assert!(defects.is_empty(), "{}", defects.join("\n"));

@@ -186,14 +186,15 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
 }
 
 #[test]
-fn an_interrupted_night_does_not_promise_that_later_nights_remember_its_failure() {
+fn the_night_after_an_interrupted_one_knows_its_failure() {
     let workdir = workdir("interrupted-failure");
     let has_runs = || read(&workdir, "out/sweep.jsonl").lines().count() > 3;
     let child = spawn(&workdir, "nightly bad --budget 1h --shrink 0s -j1 --out out");
     assert!(eventually(has_runs));
     interrupt(&child);
     let report = text(&child.wait_with_output().unwrap().stdout);
-    assert!(report.contains("unless you finish it") && !report.contains("Nights stay"), "{report}");
+    assert!(report.contains("the night was interrupted and 1 new failure"), "{report}");
+    workdir.check("nightly bad --seeds 1 --shrink 0s", 7, &["Night 2: red, 1 ongoing failure"]);
 }
 
 #[test]

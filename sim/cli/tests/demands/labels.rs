@@ -56,8 +56,7 @@ fn every_summary_counts_accepted_runs_by_defect() {
     let passed = RunRecord { verdict: Verdict::Passed, labels: Vec::new(), ..labelled(1, true) };
     let runs = [passed, labelled(5, true), labelled(3, true)].map(|it| RunSummary::of(&it));
     let nights = &[Night { number: 1, tally: Tally::of(&runs), ..Night::default() }];
-    let night =
-        Report { nights, shard: None, file: "", warnings: Vec::new(), goals: &[], code: None };
+    let night = Report { nights, shard: None, file: "", warnings: Vec::new(), code: None };
     for text in [
         summary::table(&runs, Colours::None),
         sweep::index("", &runs, &Catalog::default(), &Markup::default()),

@@ -50,7 +50,7 @@ fn a_kept_scenario_that_tests_nothing_is_undecided_until_it_is_acknowledged() {
 }
 
 #[test]
-fn a_command_in_which_nothing_ran_is_undecided_whatever_is_acknowledged() {
+fn a_command_in_which_nothing_ran_is_undecided_whatever_is_muted() {
     let workdir = team("nothing-ran", &skipped());
     workdir.write("detsim-acknowledged.txt", "untested in ci/it.scenario");
     for command in ["run", "replay --seed 1", "sweep", "nightly --seeds 2", "bench"] {

@@ -1,5 +1,7 @@
 //! Tests of `detsim nightly`, and of sweeps over the user's own scenarios.
 
+mod deployments;
+mod performance;
 mod replays;
 
 use std::fs;
@@ -53,25 +55,67 @@ impl Workdir {
 }
 
 #[test]
-fn a_failure_stays_red_until_the_printed_line_is_pasted() {
+fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
     let workdir = team("nights");
-    workdir.night(7, &["Night 1: red", "8 runs with seeds 1..4", &format!("New: {FAILURE}")]);
-    let printed =
-        workdir.night(7, &["Night 2: red", "seeds 5..8", "Nothing has changed since night 1"]);
-    let line = printed.lines().find(|line| line.contains("# first seen in night 1")).unwrap();
+    workdir.night(7, &["Night 1: red, 1 new failure", "seeds: 1..4", FAILURE]);
+    let printed = workdir.night(7, &["Night 2: red, 1 ongoing failure", "seeds: 5..8"]);
+    let line = printed.lines().find(|line| line.contains("# seen in night 2")).unwrap();
 
-    workdir.write("detsim-acknowledged.txt", &line.replace("answer", "anwser"));
-    workdir.night(7, &["detsim-acknowledged.txt:1: ", &format!("did you mean `{FAILURE}`?")]);
-    workdir.write("detsim-acknowledged.txt", line);
-    workdir.night(0, &["Night 4: green, with 1 acknowledged failure\n"]);
-    let summary = workdir.read("detsim-out/sweep/4/night.md");
-    assert!(summary.contains("bar [4, 4, 4, 4]") && summary.contains("goals reached"), "{summary}");
+    workdir.write("detsim-muted.txt", &line.replace("answer", "anwser"));
+    workdir.night(7, &["detsim-muted.txt:1: ", &format!("did you mean `{FAILURE}`?")]);
+    workdir.write("detsim-muted.txt", line);
+    workdir.night(0, &["Night 4: green, 1 muted failure\n"]);
 
-    // The line covers neither another scenario nor, for long, a fixed one.
+    // The line covers no other expectation of its scenario.
+    workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect count=2\ncheck"));
+    workdir.night(7, &["Its mute does not cover `get k; expect count=2`"]);
+
     workdir.write("ci/bad.scenario", PASSES);
-    workdir.write("ci/good.scenario", FAILS);
-    workdir.night(7, &["New: expect/answer in ci/good.scenario", "is resolved; remove the line"]);
+    workdir.night(0, &["Night 6: green, no failure", "Resolved: ", "no longer mutes it"]);
+    workdir.write("ci/bad.scenario", FAILS);
+    let printed = workdir.night(7, &["Night 7: red, 1 recurring failure", "Its mute ended"]);
+    let line = printed.lines().find(|line| line.contains("# seen in night 7")).unwrap();
+    workdir.write("detsim-acknowledged.txt", line);
+    workdir.night(0, &["Night 8: green, 1 muted failure"]);
     assert_eq!(workdir.read("detsim-archive/.gitignore"), "*\n");
+}
+
+#[test]
+fn a_failure_of_few_seeds_is_retried_until_it_is_fixed() {
+    let workdir = Workdir::new("night-retries");
+    let rare = |value| PASSES.replace("put k v", &format!("put k {{v|v|v|{value}}}"));
+    let night = |seeds, code, parts: &[&str]| {
+        workdir.check(&format!("nightly rare.scenario --shrink 0s --seeds {seeds}"), code, parts)
+    };
+    workdir.write("rare.scenario", &rare("w"));
+    night("8", 7, &["1 new failure"]);
+    let passes = |seed: &u64| {
+        workdir.run(&["replay", "rare.scenario", "--seed", &seed.to_string()]).status.success()
+    };
+    let lucky = (100..).find(passes).unwrap();
+    let lucky = format!("{lucky}..{lucky}");
+    night(&lucky, 7, &["Tonight it showed only in a retry"]);
+    // After this change, another alternative is wrong, so the seed that failed passes.
+    workdir.write("rare.scenario", &PASSES.replace("put k v", "put k {w|v|v|v}"));
+    night(&lucky, 7, &["1 ongoing failure"]);
+    workdir.write("rare.scenario", &rare("v"));
+    night(&lucky, 0, &["green, no failure", "Not seen since night 3"]);
+}
+
+#[test]
+fn a_shrunk_scenario_is_retried_only_while_the_users_file_is_unchanged() {
+    let workdir = Workdir::new("night-shrunk");
+    let scenario = |wiped| {
+        format!(
+            "cluster n1 n2 n3\nstart all\nput a 1\nwait 1s\nkill all\n\
+             start n1 n2 {wiped}\nget a via=n1\ncheck all\n"
+        )
+    };
+    workdir.write("it.scenario", &scenario("wipe state=new"));
+    workdir.check("nightly it.scenario --seeds 1", 1, &["It needs "]);
+    assert!(workdir.read("detsim-archive/nights/00001.json").contains("other seeds fail"));
+    workdir.write("it.scenario", &scenario(""));
+    workdir.check("nightly it.scenario --seeds 1", 0, &["Night 2: green"]);
 }
 
 #[test]
@@ -83,7 +127,11 @@ fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
         let printed = text(&output.stdout);
         let is_fixed = |line: &&str| !line.is_empty() && !line.contains("What was left out");
         let lines = Vec::from_iter(printed.lines().filter(is_fixed));
-        let parts = [": green", "1 run", "What was tested", "1 passed", "server: ", "index.html"];
+        let mut parts =
+            vec![": green", "What was tested", "runs: 1", "1 passed", "server: ", "index"];
+        if night == "2" {
+            parts.splice(1..1, ["trend", "verdict", "failed runs"]);
+        }
         assert_eq!(lines.len(), parts.len(), "{printed}");
         assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{printed}");
         let page = workdir.read(&format!("{night}/index.html"));
@@ -100,8 +148,7 @@ fn a_night_prints_the_remarks_of_its_readers_scenarios_and_counts_the_others() {
     });
     let limits = vec!["not drawn".to_owned()];
     let nights = &[Night { number: 1, tally: Tally::of(&runs), limits, ..Night::default() }];
-    let night =
-        Report { nights, shard: None, file: "", warnings: Vec::new(), goals: &[], code: None };
+    let night = Report { nights, shard: None, file: "", warnings: Vec::new(), code: None };
     let printed = night.text(Format::Plain);
     assert!(printed.contains("by mistake") && !printed.contains("by chance"), "{printed}");
     assert!(printed.contains("2 notes under \"What was left out\""), "{printed}");
@@ -120,11 +167,11 @@ fn shards_are_merged_into_one_night() {
         workdir.check(&line, 7, &[&format!("Night 1, shard {shard}: red")]);
     }
     assert!(!workdir.0.join("detsim-archive").exists());
-    workdir.write("detsim-acknowledged.txt", FAILURE);
+    workdir.write("detsim-muted.txt", FAILURE);
     workdir.check("merge one", 5, &["Night 1: red, shard 2/2 is missing"]);
-    workdir.check("merge one two --out all", 0, &["Night 1: green", "9 runs with seeds 1..4"]);
+    workdir.check("merge one two --out all", 0, &["Night 1: green", "runs: 9, seeds: 1..4"]);
     assert!(workdir.0.join("all/bad-1.html").is_file());
-    workdir.night(0, &["Night 2: green", "seeds 5..8"]);
+    workdir.night(0, &["Night 2: green", "seeds: 5..8"]);
     workdir.check("merge one two", 2, &["shards of night 1, but the archive"]);
 }
 
@@ -138,9 +185,9 @@ fn a_damaged_database_is_replaced_and_a_damaged_night_is_left_alone() {
     };
     workdir.night(7, &[]);
     truncate("db");
-    workdir.night(7, &["Night 2: ", "since night 1"]);
+    workdir.night(7, &["Night 2: ", "first seen in night 1"]);
     workdir.write("detsim-archive/conf", "segment_size: damaged");
-    workdir.night(7, &["Night 3: ", "the archive's database", "ongoing since night 1"]);
+    workdir.night(7, &["Night 3: ", "the archive's database", "first seen in night 1"]);
     truncate("db");
     truncate("nights/00002.json");
     workdir.night(2, &["00002.json is truncated", "the night.json of that night's report"]);
@@ -176,10 +223,9 @@ fn the_archived_plans_of_generated_scenarios_are_replayed() {
     }});
     fs::create_dir_all(workdir.0.join("detsim-archive/nights")).unwrap();
     workdir.write("detsim-archive/nights/00001.json", &night.to_string());
-    let parts =
-        ["Night 2: red", "seeds 41..41", "replay of an earlier run", "cannot replay a/outdated"];
+    let parts = ["Night 2: red", "seeds 41..41", "only in a retry", "cannot replay a/outdated"];
     workdir.check("nightly --seeds 1 --faults 1s", 7, &parts);
-    workdir.check("replay detsim-out/sweep/1/replayed/1.plan", 7, &[]);
+    workdir.check("replay detsim-out/sweep/1/swarm-0.plan", 7, &[]);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! A nightly run sweeps fresh seeds and compares the results with all earlier nights.
 //!
-//! It has two phases. The first runs new seeds and replays earlier failures. The second
-//! totals the results, decides the verdict and archives them. On several machines, each shard does
-//! the first phase, and `detsim merge` does the second.
+//! It has two phases. The first runs new seeds, measures performance and retries earlier failures.
+//! The second totals the results, decides the verdict and archives them. On several machines, each
+//! shard does the first phase, and `detsim merge` does the second.
 
 mod archive;
+mod performance;
+mod retries;
 mod tally;
 
 use std::num::{NonZeroU64, NonZeroUsize};
@@ -13,19 +15,16 @@ use std::process::Command;
 
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::Json;
-use detsim::run::planned_seed;
 use detsim_campaign::folder::Folder;
-use detsim_campaign::job::{run_in, simulate};
-use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::job::simulate;
+use detsim_campaign::library::Library;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::{Campaign, Conclusion, Context, Usage, binary, bundle, interrupt};
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Environment, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
-use detsim_reports::sweep::swarm::CoverageGoal;
 use detsim_results::code::CodeCoverage;
-use detsim_results::nights::{self, FailureStatus, Night, failure_name};
-use detsim_results::run_summary::RunSummary;
+use detsim_results::nights::{self, Night};
 use serde::{Deserialize, Serialize};
 
 use self::archive::Archive;
@@ -76,10 +75,9 @@ pub struct Nights {
     pub shard: Option<String>,
     /// The exit code and the directory.
     pub conclusion: Conclusion,
-    /// The file of acknowledgements, and what is wrong with it.
+    /// The file of muted failures, and what is wrong with it.
     file: String,
     warnings: Vec<String>,
-    goals: Vec<CoverageGoal<'static>>,
     code: Option<CodeCoverage>,
 }
 
@@ -91,7 +89,6 @@ impl Nights {
             shard: self.shard.clone(),
             file: &self.file,
             warnings: self.warnings.clone(),
-            goals: &self.goals,
             code: self.code.as_ref(),
         }
     }
@@ -110,15 +107,21 @@ struct Shard {
 ///
 /// # Errors
 ///
-/// If the scenarios, the acknowledgements or the archive cannot be read, or the folder is not
+/// If the scenarios, the muted failures or the archive cannot be read, or the folder is not
 /// empty.
 pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
+    // The commands in a night's report are for other machines, where detsim has another path.
+    let program = context.program.rsplit('/').next().unwrap_or_default().to_owned();
+    let context = &Context { program, ..context.clone() };
     let suite = Suite::new(context, &options.sweep)?;
     let location = &options.archive.directory;
     let shard = options.sweep.shard;
     let archive = shard.is_none().then(|| Archive::open(location, context.monitor)).transpose()?;
-    let earlier =
+    let mut earlier =
         archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
+    // An interrupted night is in the archive, and is replaced if its command goes on.
+    let resumes = context.out.as_ref().is_some_and(|out| out.join(Campaign::UNFINISHED).exists());
+    earlier.pop_if(|last| resumes && shard.is_none() && last.is_interrupted());
     let mut night = next_night(&earlier);
     let first = night.first_seed;
     let last = options.count.map(|count| first.saturating_add(count.get() - 1));
@@ -136,7 +139,8 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let (recorder, campaign) = sweep::execute(context, &sweep, &suite)?;
     if shard.unwrap_or_default().is_first() {
         test_harness(context, &suite, &mut night)?;
-        replay_known(context, &suite, &earlier, &recorder, &mut night);
+        performance::measure(context, &suite, &recorder, &mut night);
+        retries::retry(context, &suite, &earlier, &recorder, &mut night);
     }
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
     if shard.is_some() {
@@ -225,6 +229,8 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
             )));
         }
         night.failures.extend(part.failures);
+        night.refuted.extend(part.refuted);
+        night.measured.extend(part.measured);
         night.remarks.extend(part.remarks);
         night.limits.extend(part.limits);
         night.is_blind |= part.is_blind;
@@ -270,60 +276,8 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
     Ok(())
 }
 
-/// Replays the unresolved failures of earlier nights, and adds the runs that fail. The user's
-/// scenarios run as they are now, since the fix may be in them; generated ones from their plans.
-fn replay_known(
-    context: &Context,
-    suite: &Suite,
-    earlier: &[Night],
-    recorder: &SweepRecorder,
-    night: &mut Night,
-) {
-    let tonight = tally::failures(recorder);
-    for known in nights::failure_histories(earlier) {
-        if known.state == FailureStatus::Resolved
-            || tonight.contains_key(known.name)
-            || interrupt::is_requested()
-        {
-            continue;
-        }
-        let failure = known.failure;
-        let predicate = |name| suite.choice.test(name) == known.failure.test;
-        let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
-            Some(it) if it.is_profile() => it.drawn(suite.draw(it, failure.seed).script),
-            Some(scenario) => scenario.clone(),
-            // A run that only fell short of the demands has left no plan.
-            None if failure.verdict == Verdict::Undecided && failure.plan.is_empty() => continue,
-            None if suite.generates && predicate(sweep::NAME) => {
-                match Loaded::read(known.name, &failure.plan, context.registry) {
-                    Ok(plan) => Loaded::generated(plan.script, context.registry),
-                    Err(_) => {
-                        night.remarks.push(format!("this build cannot replay {}", known.name));
-                        continue;
-                    }
-                }
-            }
-            None => continue,
-        };
-        let seed = planned_seed(&scenario.script).unwrap_or(failure.seed);
-        let record = run_in(&suite.choice, &scenario, seed);
-        let mut summary = RunSummary::of(&record);
-        if !summary.has_failed() || interrupt::is_requested() {
-            continue;
-        }
-        let name = recorder.folder.free(format!("replayed/{}", night.failures.len() + 1));
-        let plan = shown(&recorder.folder.path().join(format!("{name}.plan")));
-        summary.command = context.command(&["replay", &plan], &record.world_arguments());
-        let kept = recorder.folder.keep(&name, &record, &mut summary);
-        recorder.folder.note(kept);
-        for summary in summary.by_failure() {
-            let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
-            night.failures.insert(failure_name(summary.failure(), &failure.test), again);
-        }
-    }
-}
-
-/// Writes a bundle for each kind of failure, beside the page that shows it.
+/// Writes a bundle for each kind of failure, beside the page that shows it. Another machine cannot
+/// get a server that the user has built, so the bundle carries that one.
 fn save_bundles(
     context: &Context,
     suite: &Suite,
@@ -340,13 +294,9 @@ fn save_bundles(
             folder.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
         let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
         let file = format!("{stem}.bundle");
-        match bundle::save(
-            &folder.path().join(&file),
-            &record,
-            &suite.choice,
-            context.registry,
-            with_files,
-        ) {
+        let path = folder.path().join(&file);
+        let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
+        match bundle::save(&path, &record, &suite.choice, context.registry, has_files) {
             Ok(()) => failure.bundle = Some(file),
             Err(Usage(why)) => night.remarks.push(format!("{name} has no bundle: {why}")),
         }
@@ -372,19 +322,30 @@ impl End<'_> {
         mut recorder: SweepRecorder,
     ) -> Nights {
         let known = &self.context.criteria.known;
-        // A night acknowledges an untested scenario as it does any failure.
+        // A night mutes an untested scenario as it does any failure.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
-        night.acknowledged = known.reasons();
+        night.muted = known.reasons();
+        performance::judge(&nights, &mut night);
+        for failure in night.failures.values_mut() {
+            let is_custom = recorder
+                .head
+                .environment_of_test(&failure.test)
+                .is_some_and(Environment::has_custom_build);
+            if let Some(bundle) = failure.bundle.as_ref().filter(|_| is_custom) {
+                let bundle = shown(&recorder.folder.path().join(bundle));
+                failure.command = self.context.command(&["replay", &bundle], &[]);
+            }
+        }
         night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
         nights.push(night);
         let exit_code = nights::verdict(&nights).exit_code();
         if interrupt::is_requested() {
-            // Its seeds stay fresh, for this command to resume or for the next night.
             let tonight = nights.last_mut().expect("it was just added");
             tonight.gaps.push(nights::INTERRUPTED.to_owned());
-        } else if let Some(archive) = &self.archive {
+        }
+        if let Some(archive) = &self.archive {
             let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
@@ -396,7 +357,6 @@ impl End<'_> {
             shard: self.shard,
             conclusion: Conclusion::default(),
             file: shown(&known.file),
-            goals: recorder.coverage().goals,
             code: recorder.results.code.clone(),
         };
         let report = done.report();

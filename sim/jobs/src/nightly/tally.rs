@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use detsim_campaign::folder::Folder;
-use detsim_record::Verdict;
-use detsim_reports::summary;
+use detsim_campaign::Context;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::summary::{self, Group};
 use detsim_reports::sweep::swarm::{limits, reached, weak_profiles};
 use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
 use detsim_results::run_summary::RunSummary;
@@ -36,7 +38,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         } else {
             format!(" in {runs} of its runs")
         };
-        // Nobody can mend a single generated scenario.
+        // Nobody can fix a single generated scenario.
         let is_limit = test == recorder.head.test(sweep::NAME) && night.runs_of(&test) > 0;
         let list = if is_limit { &mut night.limits } else { &mut night.remarks };
         list.push(format!("{test} was skipped{often}: {why}"));
@@ -78,39 +80,65 @@ pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
 
 /// The failures of a sweep, by name.
 pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
+    failures_of(&recorder.results.runs, recorder)
+}
+
+/// Saves a failed run that is not one of the sweep's, and returns its failures by name.
+pub fn keep(
+    context: &Context,
+    recorder: &SweepRecorder,
+    scenario: &Loaded,
+    record: &RunRecord,
+) -> BTreeMap<String, Failure> {
+    let folder = &recorder.folder;
+    let name = folder.name(record);
+    let plan = shown(&folder.path().join(format!("{name}.plan")));
+    let mut summary = sweep::summary(scenario, record);
+    summary.command = context.command(&["replay", &plan], &record.world_arguments());
+    folder.note(folder.keep(&name, record, &mut summary));
+    let mut failures = failures_of(&[summary], recorder);
+    failures.values_mut().for_each(|failure| failure.runs = 0);
+    failures
+}
+
+fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
-    for run in recorder.results.runs.iter().filter(|run| run.has_failed()) {
+    for run in runs.iter().filter(|run| run.has_failed()) {
         failed.entry(recorder.head.test(&run.scenario)).or_default().extend(run.by_failure());
     }
     let mut failures = BTreeMap::new();
     for (test, runs) in &failed {
         for group in summary::groups(runs) {
-            let shown = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
-            let failure = failure(shown, test, group.runs.len() as u64, &recorder.folder);
-            failures.insert(
-                failure_name(group.name, test),
-                Failure { verdict: group.verdict, ..failure },
-            );
+            failures.insert(failure_name(group.name, test), failure(&group, test, recorder));
         }
     }
     failures
 }
 
-/// A failure of this many `runs`, as shown by one of them, whose files are in `folder`.
-pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Failure {
+/// The failure of a group of runs, as one of them shows it.
+fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
+    let folder = &recorder.folder;
+    let run = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
     let beside = |ending| Some(format!("{}.{ending}", run.page.as_ref()?.strip_suffix(".html")?));
-    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(beside("plan"));
-    let script = script.filter(|_| run.scenario == sweep::NAME).and_then(|file| folder.read(&file));
+    let plan = beside("plan").filter(|_| run.scenario == sweep::NAME);
+    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);
+    let mut expectations = BTreeMap::new();
+    for unmet in
+        group.runs.iter().flat_map(|run| &run.unmet).filter(|it| it.signature == group.name)
+    {
+        let worst = expectations.entry(unmet.statement.clone()).or_insert(unmet.badness);
+        *worst = unmet.badness.max(*worst);
+    }
     Failure {
-        test: test.to_owned(),
-        verdict: run.verdict,
-        runs,
+        runs: group.runs.len() as u64,
         seed: run.seed,
-        explanation: run.headline().to_owned(),
         needs: run.small.iter().filter(|small| !small.has_untested).map(|it| &*it.needs).collect(),
-        command: run.command.clone(),
         page: run.page.clone(),
         bundle: beside("bundle").filter(|it| folder.path().join(it).is_file()),
-        plan: script.unwrap_or_default(),
+        plan: script.and_then(|file| folder.read(&file)).unwrap_or_default(),
+        failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
+        source: recorder.head.digest(&run.scenario),
+        expectations,
+        ..Failure::new(test, group.verdict, run.headline().to_owned(), run.command.clone())
     }
 }

@@ -33,12 +33,12 @@ use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
 use detsim_record::words::counted;
-use detsim_record::{Finding, Rule, RunRecord, Verdict};
+use detsim_record::{Ending, Finding, Rule, RunRecord, Verdict};
 use detsim_reports::obligations::Counts;
 use detsim_reports::sweep::code::PROFILE;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
-use detsim_results::run_summary::RunSummary;
+use detsim_results::run_summary::{RunSummary, Unmet};
 
 use self::state::Head;
 use crate::cases::request_table;
@@ -289,7 +289,7 @@ fn sweep_one(
     };
     let generated;
     let (job, (features, profiles), mut script) = match task {
-        Task::Given(job) if job.scenario.is_profile() => {
+        Task::Given(job) if job.scenario.is_generator() => {
             let drawn = suite.draw(job.scenario, job.seed);
             generated = job.scenario.drawn(drawn.script);
             let job = Job { scenario: &generated, ..*job };
@@ -327,10 +327,17 @@ fn sweep_one(
         compare(context, &mut record, &job, choice);
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
-    let mut summary = RunSummary::of(&record);
+    let mut summary = summary(job.scenario, &record);
+    // A seed alone gives a generated scenario only as it is by default.
+    let is_altered = regression.is_some()
+        || !record.history.apps.is_empty()
+        || suite.swarm.reproduce.is_some()
+        || suite.swarm.faults != suite.swarm.scale.faults;
+    summary.command = match is_altered && !script.is_empty() && summary.has_failed() {
+        true => String::new(),
+        false => context.replay_command(&apps::as_file(job.scenario, profile), &record, choice),
+    };
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
-    summary.command =
-        context.replay_command(&apps::as_file(job.scenario, profile), &record, choice);
     let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
     swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
     swept.goals.extend(overlaps(&record));
@@ -341,6 +348,19 @@ fn sweep_one(
     };
     swept.subjects = profiles.into_iter().filter_map(reached).collect();
     (swept, record)
+}
+
+/// The summary of a run. A night can mute a failure of the user's scenario, so this also says which
+/// statements have failed, and which were left unchecked.
+pub(crate) fn summary(scenario: &Loaded, record: &RunRecord) -> RunSummary {
+    let mut summary = RunSummary::of(record);
+    if matches!(scenario.form, Form::Fixed) && record.verdict >= Verdict::Unmet {
+        summary.unmet = Unmet::all(record);
+        if let Ending::CutShort(why) = &record.execution.ending {
+            summary.remarks.push(format!("the rest of the scenario was not checked: {why}"));
+        }
+    }
+    summary
 }
 
 /// Whether a run has reached what a profile exists for. `None` if the world does not show that.
@@ -380,7 +400,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         states: states.map(|it| CoverageGoal { name: it.name, meaning: it.meaning }).collect(),
         requested: request_table(),
         rules: rules.collect(),
-        left_out: Vec::new(),
+        ..CoverageGoals::default()
     }
 }
 

@@ -5,11 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim::language::value::show_duration;
-use detsim::swarm::LONG;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::paths::shown;
-use detsim_campaign::worlds::{Choice, LOOP, WorldKind};
+use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Context, Usage, header, interrupt};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::sweep::code::{PROFILE, profile};
@@ -82,7 +80,8 @@ impl SweepRecorder {
     pub fn coverage(&self) -> CoverageGoals<'static> {
         let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
         let left_out = self.head.left_out.clone();
-        CoverageGoals { left_out, ..coverage(named.unwrap_or(Choice::default().kind())) }
+        let caveats = self.head.caveats.clone();
+        CoverageGoals { left_out, caveats, ..coverage(named.unwrap_or(Choice::default().kind())) }
     }
 
     /// Writes a file of the report.
@@ -116,7 +115,8 @@ impl SweepRecorder {
         self.state.read(visit)
     }
 
-    /// Saves a failed run, and its scenario if that was generated.
+    /// Saves a failed run, and its scenario if that was generated. If the run has no command yet,
+    /// it gets one that names that file.
     fn save(
         &mut self,
         context: &Context,
@@ -125,12 +125,7 @@ impl SweepRecorder {
     ) -> io::Result<()> {
         let run = &mut swept.summary;
         let is_generated = !swept.script.is_empty();
-        // The seed alone reproduces only its own scenario, as it is simulated by default.
-        let needs_file = is_generated
-            && (self.head.faults != show_duration(LONG.faults)
-                || !record.history.apps.is_empty()
-                || self.head.world != LOOP
-                || record.environment.is_some());
+        let needs_file = run.command.is_empty();
         let alike = (run.scenario.clone(), run.failure().to_owned());
         let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
         let is_dropped =

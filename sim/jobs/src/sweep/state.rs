@@ -13,6 +13,8 @@ use detsim::disk::digest;
 use detsim::run::planned_seed;
 use detsim_campaign::demands::Demands;
 use detsim_campaign::folder::Folder;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::library::cluster::CAVEAT;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
@@ -56,6 +58,9 @@ pub struct Head {
     pub environment: Option<Environment>,
     /// As `Swarm::left_out`, for generated scenarios with real servers.
     pub left_out: Vec<String>,
+    /// What was changed or assumed when deployment files were read.
+    #[serde(default)]
+    pub caveats: Vec<String>,
     /// By name: a digest of the scenario's text, and the seed that it names.
     scenarios: BTreeMap<String, (u64, Option<u64>)>,
 }
@@ -92,6 +97,10 @@ impl Head {
         if suite.generates && !suite.choice.servers().is_empty() {
             self.left_out = suite.swarm.left_out();
         }
+        for Loaded { name, story, .. } in suite.scenarios.iter().filter(|it| it.is_generator()) {
+            let caveats = story.iter().filter_map(|line| line.strip_prefix(CAVEAT));
+            self.caveats.extend(caveats.map(|caveat| format!("{name}: {caveat}")));
+        }
         self.reproduce.clone_from(&suite.swarm.reproduce);
         Head {
             world: suite.choice.label(),
@@ -107,6 +116,16 @@ impl Head {
 
     fn environment_of(&self, scenario: &str) -> Option<&Environment> {
         self.own_worlds.get(scenario).map_or(&self.environment, |(_, own)| own).as_ref()
+    }
+
+    /// The real servers of a [`Head::test`], if it has any.
+    pub fn environment_of_test(&self, test: &str) -> Option<&Environment> {
+        self.environment_of(self.scenarios.keys().find(|name| self.test(name) == test)?)
+    }
+
+    /// A digest of a scenario's text.
+    pub fn digest(&self, scenario: &str) -> u64 {
+        self.scenarios.get(scenario).map_or(0, |(digest, _)| *digest)
     }
 
     /// Whether a scenario names its seed, which is then not one of the sweep's.

@@ -76,7 +76,7 @@ impl Suite {
         };
         let swarm = swarm_of(&choice)?;
         let mut swarms = BTreeMap::new();
-        for profile in scenarios.iter().filter(|it| it.is_profile()) {
+        for profile in scenarios.iter().filter(|it| it.is_generator()) {
             swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
         }
         let failures = Vec::from_iter(

@@ -1,5 +1,5 @@
 //! The names that checkers and rules had in earlier versions. Scenarios and files of
-//! acknowledgements may still use them.
+//! muted failures may still use them.
 
 /// Names of today, and the former names that each of them replaces.
 const RENAMED: &[(&str, &str)] = &[

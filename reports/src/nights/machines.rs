@@ -1,0 +1,84 @@
+//! A night for programs: as JSON, as JUnit XML, and as annotations of GitHub Actions.
+
+use detsim_results::nights::{failure_histories, verdict};
+
+use super::Report;
+use super::news::{label, test_title, title};
+use crate::junit::CaseResult::{Failed, Passed, Skipped};
+use crate::junit::{self, Case};
+
+impl Report<'_> {
+    /// JSON: the night's record, which can replace a damaged one in the archive, its verdict, and
+    /// each failure's status.
+    pub fn json(&self) -> String {
+        let failures = failure_histories(self.nights).into_iter().map(|history| {
+            serde_json::json!({
+                "signature": history.name,
+                "state": history.state.describe(),
+                "fails_the_night": history.is_red,
+                "first_night": history.first,
+                "last_night": history.last,
+                "seeds": history.runs,
+                "failure": history.failure,
+            })
+        });
+        let seen = self.failures().into_iter().map(|it| format!("{}: {}", label(&it), title(&it)));
+        let text = serde_json::json!({
+            "night": self.tonight(),
+            "verdict": verdict(self.nights),
+            "failures": failures.collect::<Vec<_>>(),
+            "changes": Vec::from_iter(seen.chain(self.other_news())),
+            "warnings": self.warnings,
+        });
+        format!("{text:#}\n")
+    }
+
+    /// JUnit XML, with a case for each scenario and for each of tonight's failures. A muted failure
+    /// is skipped. Some case fails exactly if the night is red.
+    pub fn junit(&self) -> String {
+        let night = self.tonight();
+        let failures = self.failures();
+        let mut cases = Vec::new();
+        for history in &failures {
+            let message = history.failure.explanation.clone();
+            let details = format!("{}\n{}", self.status(history), history.failure.command);
+            let state = if history.is_red { Failed { message, details } } else { Skipped(details) };
+            cases.push(("failures", title(history), state));
+        }
+        for fault in night.harness_faults() {
+            let state = Failed { message: fault.to_owned(), details: String::new() };
+            cases.push(("failures", fault.to_owned(), state));
+        }
+        for (test, runs) in &night.tests {
+            let state = match failures.iter().find(|it| it.is_red && it.failure.test == *test) {
+                Some(red) => Failed { message: title(red), details: red.failure.command.clone() },
+                None if *runs == 0 => Skipped("no run was done".to_owned()),
+                None => Passed,
+            };
+            cases.push(("scenarios", test_title(test), state));
+        }
+        let cases =
+            cases.iter().map(|(class, name, state)| Case { class, name, state: state.clone() });
+        junit::suite("detsim nightly", &Vec::from_iter(cases), &night.tally)
+    }
+
+    /// GitHub Actions annotations, one per line.
+    pub fn annotations(&self) -> String {
+        let escaped =
+            |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
+        let mut text = String::new();
+        for history in &self.failures() {
+            let kind = if history.is_red { "error" } else { "warning" };
+            let title = escaped(&format!("{} ({})", title(history), label(history)));
+            let title = title.replace(':', "%3A").replace(',', "%2C");
+            let message =
+                escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
+            text += &format!("::{kind} title={title}::{message}\n");
+        }
+        text.extend(
+            self.tonight().harness_faults().map(|it| format!("::error::{}\n", escaped(it))),
+        );
+        text.extend(self.warnings.iter().map(|it| format!("::warning::{}\n", escaped(it))));
+        text
+    }
+}

@@ -1,0 +1,183 @@
+//! The sentences that all forms of a night's report share: its verdict, its failures, what to do
+//! about them, and what else has changed.
+
+use detsim_record::words::{and, counted, seconds};
+use detsim_results::nights::{
+    FailureHistory, FailureStatus, GENERATED, Lapse, Night, failure_histories,
+};
+
+use super::Report;
+
+/// How many scenarios a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// A test as a reader knows it: `ci/upgrade.scenario on etcd`.
+pub(super) fn test_title(test: &str) -> String {
+    let test = test.trim_end_matches(" in the sandbox world");
+    match test.strip_prefix(GENERATED).filter(|rest| rest.is_empty() || rest.starts_with(' ')) {
+        Some(rest) => format!("generated scenarios{rest}"),
+        None => test.to_owned(),
+    }
+}
+
+/// A failure's signature, and where it has occurred.
+pub(super) fn title(history: &FailureHistory<'_>) -> String {
+    let test = &history.failure.test;
+    let signature = history.name.strip_suffix(&format!(" in {test}")).unwrap_or(history.name);
+    format!("{signature} in {}", test_title(test))
+}
+
+/// What is notable about a failure that has occurred tonight, in one word.
+pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
+    match (history.state, history.lapse) {
+        _ if !history.is_red => "muted",
+        (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => "recurring",
+        (_, Some(_)) => "worse",
+        (FailureStatus::New, _) => "new",
+        _ => "ongoing",
+    }
+}
+
+impl<'a> Report<'a> {
+    /// The failures that have occurred tonight. Those that make it red come first, the new ones
+    /// before the others.
+    pub(super) fn failures(&self) -> Vec<FailureHistory<'a>> {
+        let mut all = failure_histories(self.nights);
+        all.retain(|history| history.state.is_seen());
+        all
+    }
+
+    /// `Night 3`, or `Night 3, shard 1/4`.
+    pub(super) fn name(&self) -> String {
+        let shard = self.shard.as_ref().map(|it| format!(", shard {it}")).unwrap_or_default();
+        format!("Night {}{shard}", self.tonight().number)
+    }
+
+    /// What has decided the verdict: `1 new failure and 2 muted failures`, or `no failure`.
+    pub(super) fn outcome(&self) -> String {
+        let failures = self.failures();
+        let counts =
+            ["new", "recurring", "worse", "ongoing", "muted"].into_iter().filter_map(|word| {
+                let count = failures.iter().filter(|history| label(history) == word).count();
+                (count > 0).then(|| counted(count, &format!("{word} failures")))
+            });
+        let faults = self.tonight().harness_faults().map(str::to_owned);
+        let parts = Vec::from_iter(faults.chain(counts));
+        if parts.is_empty() { "no failure".to_owned() } else { and(parts) }
+    }
+
+    /// The verdict in one line: `Night 3: red, 1 new failure`.
+    pub fn heading(&self) -> String {
+        format!("{}: {}, {}", self.name(), super::trends::colour(self.nights), self.outcome())
+    }
+
+    /// How much was run, as named figures.
+    pub(super) fn extent(&self) -> Vec<(&'static str, String)> {
+        let night = self.tonight();
+        let mut figures = vec![("runs", night.runs().to_string())];
+        if night.seeds > 0 {
+            figures.push(("seeds", format!("{}..{}", night.first_seed, night.next_seed - 1)));
+        }
+        figures.push(("CPU time", format!("{} s", seconds(night.cpu_ns, 0))));
+        figures.extend((!night.commit.is_empty()).then(|| ("commit", night.commit.clone())));
+        figures
+    }
+
+    /// Since when and how often a failure of tonight occurs, and what became of its mute.
+    pub(super) fn status(&self, history: &FailureHistory<'_>) -> String {
+        let tonight = self.tonight();
+        let runs = tonight.runs_of(&history.failure.test);
+        let mut text = match history.state {
+            FailureStatus::New => "It was first seen tonight.".to_owned(),
+            _ => format!("It was first seen in night {}.", history.first),
+        };
+        text += &match history.failure.runs {
+            0 if history.failure.page.is_none() => String::new(),
+            0 => " Tonight it showed only in a retry or a measurement.".to_owned(),
+            failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
+        };
+        if !history.failure.needs.is_empty() {
+            text += &format!(" It needs {}.", history.failure.needs);
+        }
+        text + &match (history.lapse, tonight.reason(history.name)) {
+            (Some(Lapse::Returned), _) => " Its mute ended when it was resolved.".to_owned(),
+            (Some(Lapse::Further(statement)), _) => {
+                format!(" Its mute does not cover `{statement}`.")
+            }
+            (Some(Lapse::Worse(statement, night)), _) => format!(
+                " Its mute covers the value of night {night}, but `{statement}` now misses by much more."
+            ),
+            (None, None | Some("")) => String::new(),
+            (None, Some(reason)) => format!(" Muted: {reason}"),
+        }
+    }
+
+    /// What makes the next night green, and the lines that mute tonight's failures; `None` if no
+    /// failure is red.
+    pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
+        let red = self.failures().into_iter().filter(|history| history.is_red);
+        let night = self.tonight().number;
+        let lines = Vec::from_iter(red.map(|it| format!("{}  # seen in night {night}", it.name)));
+        let (failures, these) = match lines.len() {
+            0 => return None,
+            1 => ("this failure no longer occurs", "it until then, add this line"),
+            _ => ("these failures no longer occur", "them until then, add these lines"),
+        };
+        let file = self.file;
+        Some((format!("Nights turn green when {failures}. To mute {these} to {file}:"), lines))
+    }
+
+    /// Sentences on the failures that have not occurred tonight, and on tests that came or went.
+    pub(super) fn other_news(&self) -> Vec<String> {
+        let (tonight, earlier) = self.nights.split_last().expect("a report has a night");
+        let before = failure_histories(earlier);
+        let mut news = Vec::new();
+        for now in failure_histories(self.nights) {
+            let is_news =
+                before.iter().any(|then| then.name == now.name && then.state != now.state);
+            news.extend(match now.state {
+                FailureStatus::Resolved if is_news => Some(format!("Resolved: {}", title(&now))),
+                FailureStatus::Untested if is_news => Some(format!("Not run: {}", title(&now))),
+                FailureStatus::Silent(runs) => Some(format!(
+                    "Not seen since night {}: {}. It counts as resolved after {}",
+                    now.last,
+                    title(&now),
+                    counted(runs, "more runs")
+                )),
+                _ => None,
+            });
+        }
+        if let Some(last) = earlier.last().filter(|night| !night.tests.is_empty()) {
+            news.extend(only_tests("Newly run", tonight, last));
+            news.extend(only_tests("No longer run", last, tonight));
+        }
+        news
+    }
+
+    /// One sentence on what the runs have reached.
+    pub(super) fn coverage(&self) -> String {
+        let night = self.tonight();
+        let goals = night.coverage.goals.len();
+        let reached = night.coverage.goals.values().filter(|runs| **runs > 0).count();
+        let (occurred, outcomes) = night.coverage.outcomes;
+        let mut text = format!(
+            "The runs reached {reached} of {goals} coverage goals, and {occurred} of {outcomes} \
+             outcomes of requests."
+        );
+        if !night.found_defect.is_empty() {
+            text += " The self-test found its planted defect.";
+        }
+        text
+    }
+}
+
+/// A sentence on the tests that have run in one night and not in the other, if there are any.
+fn only_tests(what: &str, night: &Night, other: &Night) -> Option<String> {
+    let tests = night.tests.keys().filter(|it| night.runs_of(it) > 0 && other.runs_of(it) == 0);
+    let mut names = Vec::from_iter(tests.map(|test| test_title(test)));
+    if names.len() > NAMED_MAX {
+        let more = names.split_off(NAMED_MAX).len();
+        names.push(format!("{more} more"));
+    }
+    (!names.is_empty()).then(|| format!("{what}: {}", and(names)))
+}

@@ -1,0 +1,153 @@
+//! A night as text for a terminal, and as Markdown for the summary of a CI job.
+
+use detsim_measure::benchmark::Unit;
+use detsim_record::words::counted;
+use detsim_results::tally::HEADING;
+
+use super::Report;
+use super::news::{label, test_title, title};
+use crate::cells;
+use crate::measured::show;
+use crate::render::table::{Column, Table, markdown_text};
+use crate::summary::{LIMITS, tally_lines};
+use crate::sweep::code;
+
+/// How many nights fit into a line.
+const WIDTH: usize = 30;
+
+/// Who reads a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// A terminal.
+    Plain,
+    /// GitHub Flavored Markdown.
+    Markdown,
+}
+
+impl Format {
+    /// A sentence, in which the parts between backticks are code.
+    fn prose(self, text: &str) -> String {
+        let parts = text.split('`').enumerate().map(|(index, part)| match self {
+            Format::Markdown if index % 2 == 0 => markdown_text(part),
+            _ => part.to_owned(),
+        });
+        Vec::from_iter(parts).join("`")
+    }
+
+    fn heading(self, level: usize, text: &str) -> String {
+        match self {
+            Format::Plain => format!("\n{text}\n"),
+            Format::Markdown => format!("\n{} {}\n\n", "#".repeat(level), self.prose(text)),
+        }
+    }
+
+    fn items(self, items: &[String]) -> String {
+        let bullet = if self == Format::Markdown { "* " } else { "  " };
+        items.iter().map(|item| format!("{bullet}{}\n", self.prose(item))).collect()
+    }
+
+    fn list(self, heading: &str, items: &[String]) -> String {
+        if items.is_empty() { String::new() } else { self.heading(2, heading) + &self.items(items) }
+    }
+
+    fn code(self, lines: &[String]) -> String {
+        match self {
+            Format::Plain => self.items(lines),
+            Format::Markdown => format!("\n````\n{}\n````\n", lines.join("\n")),
+        }
+    }
+}
+
+impl Report<'_> {
+    /// The night as a text. That for a terminal has only what its reader can act on.
+    pub fn text(&self, format: Format) -> String {
+        let night = self.tonight();
+        let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
+        let (red, muted): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(|it| it.is_red);
+        for history in &red {
+            let heading = format!("{} failure: {}", label(history), title(history));
+            let heading = heading[..1].to_uppercase() + &heading[1..];
+            text += &format
+                .list(&heading, &[history.failure.explanation.clone(), self.status(history)]);
+            text += &format.code(std::slice::from_ref(&history.failure.command));
+        }
+        if let Some((how, lines)) = self.remedy() {
+            text += &format!("\n{}\n{}", format.prose(&how), format.code(&lines));
+        }
+        let muted = muted
+            .iter()
+            .map(|it| format!("{}: {} {}", title(it), it.failure.explanation, self.status(it)));
+        text += &format.list("Muted failures", &Vec::from_iter(muted));
+        text += &format.list("What else has changed", &self.other_news());
+        text += &format.list("Warnings", &[&self.warnings[..], &night.remarks].concat());
+        if self.nights.len() > 1 || !night.measured.is_empty() {
+            let trends = self.trends(format);
+            text += &format!(
+                "\n{}",
+                if format == Format::Plain { trends.text() } else { trends.markdown() }
+            );
+        }
+        let [mut tested, limits] = tally_lines(&night.tally, &night.limits);
+        let extent = self.extent().into_iter().map(|(name, value)| format!("{name}: {value}"));
+        tested.insert(0, Vec::from_iter(extent).join(", "));
+        if format == Format::Plain && !limits.is_empty() {
+            let notes = counted(limits.len(), "notes");
+            tested.push(format!("the report has {notes} under \"{LIMITS}\""));
+        }
+        text += &format.list(HEADING, &tested);
+        // Whoever gives a patch has asked which of its lines ran.
+        let patch = self.code.filter(|lines| lines.changed.is_some()).map(code::summary);
+        text.extend(patch.map(|it| format.code(&Vec::from_iter(it.lines().map(str::to_owned)))));
+        if format == Format::Markdown {
+            for (title, items) in [(LIMITS, limits), ("Coverage", vec![self.coverage()])] {
+                let folded = format!(
+                    "\n<details><summary>{title}</summary>\n\n{}\n</details>\n",
+                    format.items(&items)
+                );
+                text.extend((!items.is_empty()).then_some(folded));
+            }
+        }
+        text
+    }
+
+    /// A sparkline for the verdicts, the failed runs, and each measured time.
+    fn trends(&self, format: Format) -> Table {
+        let skipped = self.recent().len().saturating_sub(WIDTH);
+        let nights = &self.recent()[skipped..];
+        let tonight = self.tonight();
+        let mut table = Table::new([
+            Column::text("trend"),
+            Column::text(format!("nights {}..{}", nights[0].number, tonight.number)),
+            Column::number("tonight"),
+        ]);
+        let [green, red] = if format == Format::Markdown { ['🟩', '🟥'] } else { ['.', 'X'] };
+        let colours = &self.colours()[skipped..];
+        let marks: String =
+            colours.iter().map(|it| if *it == "green" { green } else { red }).collect();
+        table.row(cells!["verdict", marks, colours[colours.len() - 1]]);
+        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failed_runs() as f64)));
+        table.row(cells!["failed runs", sparkline(&failed), tonight.failed_runs()]);
+        for test in tonight.measured.keys() {
+            table.heading(test_title(test));
+            for series in self.series(test).iter().filter(|it| it.figure.unit == Unit::Time) {
+                let medians = &series.medians[skipped..];
+                let last = medians[medians.len() - 1].map(|median| show(Unit::Time, median));
+                table.row(cells![
+                    format!("  {}", series.figure.name),
+                    sparkline(medians),
+                    last.unwrap_or_default()
+                ]);
+            }
+        }
+        table
+    }
+}
+
+/// A bar for each value, and a gap where there is none. Only zero gets the lowest.
+fn sparkline(values: &[Option<f64>]) -> String {
+    const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+    let most =
+        values.iter().flatten().filter(|it| it.is_finite()).fold(1.0, |most, it| it.max(most));
+    let bar = |value: f64| BARS[(7.0 * value / most).ceil().min(7.0) as usize];
+    values.iter().map(|value| value.map_or(' ', bar)).collect()
+}

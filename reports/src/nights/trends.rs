@@ -1,0 +1,62 @@
+//! What the latest nights have found and measured, as series of numbers.
+
+use detsim_measure::benchmark::{COMPARED, Change, Figure, Run, Subject, Unit};
+use detsim_record::Verdict;
+use detsim_results::nights::{Measured, Night, verdict};
+
+use super::Report;
+use crate::measured::show;
+
+/// How many nights a trend shows.
+const NIGHTS_MAX: usize = 60;
+
+/// A figure of a measured test over the nights.
+pub(super) struct Series {
+    pub figure: Figure,
+    /// Its median in each of the recent nights that has one.
+    pub medians: Vec<Option<f64>>,
+}
+
+/// A measurement in the form in which benchmarks are compared.
+pub fn subject(measured: &Measured) -> Subject {
+    let runs = measured.runs.iter().map(|it| Run { figures: it.clone(), ..Run::default() });
+    Subject { runs: runs.collect(), ..Subject::default() }
+}
+
+/// `write p99 went from 5ms to 8ms`.
+pub fn describe_change(change: &Change) -> String {
+    let Figure { name, unit, .. } = change.figure;
+    let [then, now] = change.estimates.map(|estimate| show(unit, estimate.median));
+    let rate = if unit == Unit::Rate { " rate" } else { "" };
+    format!("{name}{rate} went from {then} to {now}")
+}
+
+/// The colour of the last of these nights.
+pub(super) fn colour(nights: &[Night]) -> &'static str {
+    if verdict(nights) == Verdict::Passed { "green" } else { "red" }
+}
+
+impl<'a> Report<'a> {
+    /// The nights that trends show.
+    pub(super) fn recent(&self) -> &'a [Night] {
+        &self.nights[self.nights.len().saturating_sub(NIGHTS_MAX)..]
+    }
+
+    /// The colour of each of those.
+    pub(super) fn colours(&self) -> Vec<&'static str> {
+        let all = self.nights.len();
+        (all - self.recent().len()..all).map(|last| colour(&self.nights[..=last])).collect()
+    }
+
+    /// The figures of a measured test, except those that are always zero, as errors usually are.
+    pub(super) fn series(&self, test: &str) -> Vec<Series> {
+        let subjects =
+            Vec::from_iter(self.recent().iter().map(|it| it.measured.get(test).map(subject)));
+        let series = COMPARED.into_iter().map(|figure| {
+            let median =
+                |night: &Option<Subject>| Some(night.as_ref()?.estimate(figure.key)?.median);
+            Series { figure, medians: subjects.iter().map(median).collect() }
+        });
+        series.filter(|it| it.medians.iter().flatten().any(|median| *median > 0.0)).collect()
+    }
+}

@@ -1,0 +1,205 @@
+//! Reads the file of muted failures, which do not fail a nightly run. Each line has a failure's
+//! name as reports print it, then `#` and a reason. A line that begins with `accept` or `fail-on`
+//! has the words of the option with that name. detsim never writes this file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use detsim::language::nearest;
+use detsim_record::former_names;
+use detsim_results::nights::{FailureStatus, Night, failure_histories};
+
+use crate::Usage;
+use crate::paths::shown;
+
+/// The files that are read unless another is named: today's, and that of version 0.2.0. Neither
+/// need exist.
+const USUAL: [&str; 2] = ["detsim-muted.txt", "detsim-acknowledged.txt"];
+
+/// Begins a line with words for `--accept`.
+pub(super) const ACCEPT: &str = "accept";
+/// Begins a line with words for `--fail-on`.
+pub(super) const FAIL_ON: &str = "fail-on";
+
+/// The file's content.
+#[derive(Clone, Debug)]
+pub struct Mutes {
+    /// The file to which the user should add lines.
+    pub file: PathBuf,
+    lines: Vec<Line>,
+}
+
+/// A line that is neither empty nor a comment.
+#[derive(Clone, Debug)]
+struct Line {
+    /// Its file and its number, as `FILE:NUMBER`.
+    place: String,
+    /// What comes before the comment.
+    text: String,
+    reason: String,
+}
+
+impl Line {
+    fn first_word(&self) -> &str {
+        self.text.split([' ', '=']).next().unwrap_or_default()
+    }
+}
+
+impl Default for Mutes {
+    fn default() -> Mutes {
+        Mutes { file: USUAL[0].into(), lines: Vec::new() }
+    }
+}
+
+impl Mutes {
+    /// Reads the named file, or the usual ones.
+    ///
+    /// # Errors
+    ///
+    /// If a named file is missing, a file cannot be read, or a line begins with a misspelt keyword.
+    pub fn read(named: Option<&Path>) -> Result<Mutes, Usage> {
+        let usual = USUAL.iter().rev().map(Path::new).filter(|it| named.is_none() && it.exists());
+        let mut mutes = Mutes::default();
+        for file in usual.chain(named) {
+            let bytes = std::fs::read(file)
+                .map_err(|error| Usage(format!("cannot read {}: {error}", shown(file))))?;
+            mutes.add(file, &String::from_utf8_lossy(&bytes));
+        }
+        mutes.require_keywords()?;
+        Ok(mutes)
+    }
+
+    fn add(&mut self, file: &Path, text: &str) {
+        file.clone_into(&mut self.file);
+        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+            let line: String = line.split_whitespace().flat_map(|word| [" ", word]).collect();
+            let (text, reason) = line.split_once(" #").unwrap_or((&line, ""));
+            // An option may be pasted with its dashes.
+            let text = text.trim().trim_start_matches("--").to_owned();
+            if !text.is_empty() {
+                let place = format!("{}:{number}", shown(file));
+                self.lines.push(Line { place, text, reason: reason.trim().to_owned() });
+            }
+        }
+    }
+
+    /// The lines that name failures.
+    fn failures(&self) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(|line| ![ACCEPT, FAIL_ON].contains(&line.first_word()))
+    }
+
+    /// The words of the lines that begin with `keyword`, each after its file and line number.
+    pub(super) fn words(&self, keyword: &str) -> impl Iterator<Item = (String, String)> {
+        self.lines.iter().filter(move |line| line.first_word() == keyword).flat_map(move |line| {
+            let words = line.text[keyword.len()..].split(',');
+            words.map(|word| (line.place.clone(), word.trim_matches([' ', '=']).to_owned()))
+        })
+    }
+
+    /// Fails if a line begins with a misspelt keyword. It would be taken for the name of a failure,
+    /// which only a nightly run looks at.
+    fn require_keywords(&self) -> Result<(), Usage> {
+        for line in self.failures() {
+            let word = line.first_word();
+            if let Some(meant) = nearest(word, [ACCEPT, FAIL_ON]) {
+                return Err(Usage(format!("{}: expected `{meant}`, found `{word}`", line.place)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The reasons, by failure. Those of several lines are joined, so that any new line shows.
+    pub fn reasons(&self) -> BTreeMap<String, String> {
+        let mut reasons = BTreeMap::<String, String>::new();
+        for Line { text, reason, .. } in self.failures() {
+            for name in names_of(text) {
+                let entry = reasons.entry(name).and_modify(|earlier| *earlier += "; ");
+                *entry.or_default() += reason;
+            }
+        }
+        reasons
+    }
+
+    /// The lines that name no failure, or one that is over.
+    pub fn warnings(&self, nights: &[Night]) -> Vec<String> {
+        let failures = failure_histories(nights);
+        let warnings = self.failures().filter_map(|Line { place, text: name, .. }| {
+            let names = names_of(name);
+            let failure = failures.iter().find(|it| names.iter().any(|name| name == it.name));
+            let what = match failure.map(|it| it.state) {
+                Some(FailureStatus::Resolved) => {
+                    "is resolved, so this line no longer mutes it. You can remove the line"
+                        .to_owned()
+                }
+                Some(FailureStatus::Untested) => {
+                    "names a scenario that did not run; remove the line if the scenario was \
+                     deleted"
+                        .to_owned()
+                }
+                Some(_) => return None,
+                None => {
+                    let names = failures.iter().map(|it| it.name);
+                    let begun = names.clone().find(|it| it.starts_with(name.as_str()));
+                    let meant = nearest(name, names).or(begun.map(str::to_owned));
+                    let meant = meant.map(|it| format!("; did you mean `{it}`?"));
+                    format!("matches no failure of any recorded night{}", meant.unwrap_or_default())
+                }
+            };
+            Some(format!("{place}: `{name}` {what}"))
+        });
+        warnings.collect()
+    }
+}
+
+/// The names of a failure. Its rule may have been renamed or split, but earlier nights keep theirs.
+fn names_of(failure: &str) -> Vec<String> {
+    let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
+    let successors = former_names().filter(|(former, _)| *former == rule);
+    successors.map(|(_, now)| format!("{now}{rest}")).chain([failure.to_owned()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_results::nights::failure_name;
+
+    use super::*;
+
+    fn parse(text: &str) -> Mutes {
+        let mut mutes = Mutes::default();
+        mutes.add(Path::new("file"), text);
+        mutes
+    }
+
+    #[test]
+    fn a_former_name_of_a_rule_mutes_the_rule_that_has_replaced_it() {
+        let reasons = parse("log/stale-read in x # ours").reasons();
+        assert_eq!(reasons["linearizability/stale-read in x"], "ours");
+        assert_eq!(
+            Vec::from_iter(parse("app/write-not-kept in x").reasons().keys()),
+            ["app/lost-write in x", "app/write-not-kept in x", "app/wrong-revision in x"]
+        );
+    }
+
+    #[test]
+    fn a_misspelt_keyword_is_refused() {
+        let check = |text| parse(text).require_keywords();
+        assert!(check("accept 21671\nfail-on remarks\napp/exit in x").is_ok());
+        assert!(check("\nfailon remarks").unwrap_err().0.contains(":2: expected `fail-on`"));
+    }
+
+    #[test]
+    fn comments_and_spacing_are_not_part_of_a_name() {
+        let odd = failure_name("a/b", "my  #1.scenario");
+        let text = format!("\u{feff}# known\r\n\n  a/b\tin  x#1 # see #7\r\nc/d\n{odd}  # odd\n");
+        let lines = parse(&text).lines;
+        let lines = Vec::from_iter(lines.iter().map(|it| [&*it.place, &*it.text, &*it.reason]));
+        let expected =
+            [["file:3", "a/b in x#1", "see #7"], ["file:4", "c/d", ""], ["file:5", &odd, "odd"]];
+        assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn a_second_line_for_a_failure_changes_its_reason() {
+        assert_eq!(parse("a/b # new\na/b # old").reasons()["a/b"], "new; old");
+    }
+}

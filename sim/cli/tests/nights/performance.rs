@@ -1,0 +1,67 @@
+//! Tests of the limits and the history of performance in nights.
+
+use super::Workdir;
+
+/// Runs a night of one measured scenario, with a disk and an election timeout.
+fn night(workdir: &Workdir, setup: (&str, u32), limits: &str, code: i32, parts: &[&str]) -> String {
+    let (sync, election) = setup;
+    let scenario = format!(
+        "cluster n1 n2 n3 election-timeout={election}\ndisk all sync-latency={sync} usual\n\
+         start all\nexpect all ready\nworkload kv rate=60/s\nwarm-up 200ms\nrun 1s\n{limits}\n\
+         check all\n"
+    );
+    workdir.write("load.scenario", &scenario);
+    workdir.check("nightly load.scenario --seeds 2 --shrink 0s", code, parts)
+}
+
+#[test]
+fn a_muted_limit_hides_neither_a_much_worse_value_nor_a_later_limit() {
+    let workdir = Workdir::new("night-limits");
+    let limits = "expect p99 put < 20ms\nkill leader\nrun 3s\nexpect outage < 2500ms";
+    night(&workdir, ("15ms..16ms", 500), limits, 7, &["New failure: expect/latency"]);
+    let muted = "expect/latency in load.scenario";
+    workdir.write("detsim-muted.txt", muted);
+    night(&workdir, ("15ms..16ms", 500), limits, 0, &["Night 2: green, 1 muted failure"]);
+    let later = ["New failure: expect/outage", "Muted failures\n  expect/latency"];
+    night(&workdir, ("15ms..16ms", 3_000), limits, 7, &later);
+    let worse = ["Worse failure: expect/latency", "Its mute covers the value of night 1"];
+    night(&workdir, ("100ms..200ms", 500), limits, 7, &worse);
+}
+
+#[test]
+fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted() {
+    let workdir = Workdir::new("night-regression");
+    let with = |sync, code, parts: &[&str]| night(&workdir, (sync, 500), "", code, parts);
+    for number in 1..=3 {
+        with("4ms..6ms", 0, &[&format!("Night {number}: green, no failure"), "write p50"]);
+    }
+    let cause =
+        "The first bad night was 4, when the scenario changed (it had `sync-latency=4ms..6ms`";
+    with("5ms..7ms", 7, &["New failure: performance/regression", "write p50 went from", cause]);
+    with("5ms..7ms", 7, &["Ongoing failure", "than in night 1", cause]);
+    with("4ms..6ms", 0, &["Resolved: performance/regression"]);
+
+    // A mute accepts the figures of the night before, and no worse ones.
+    with("5ms..7ms", 7, &["Recurring failure"]);
+    workdir.write("detsim-muted.txt", "performance/regression in load.scenario");
+    with("5ms..7ms", 0, &["Night 8: green, no failure"]);
+    with("7ms..9ms", 7, &["than in night 7"]);
+
+    // A gain raises the baseline.
+    with("1ms..2ms", 0, &[]);
+    with("4ms..6ms", 7, &["than in night 10"]);
+
+    // Figures of another simulation version are no baseline.
+    let file = "detsim-archive/nights/00011.json";
+    workdir.write(file, &workdir.read(file).replace("\"simulation\": ", "\"simulation\": 99"));
+    with("7ms..9ms", 0, &["Night 12: green"]);
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn twenty_nights_without_a_change_raise_no_alarm() {
+    let workdir = Workdir::new("night-unchanged");
+    for _ in 0..20 {
+        night(&workdir, ("1ms..9ms", 500), "kill leader\nrun 3s", 0, &["green, no failure"]);
+    }
+}

@@ -1,0 +1,216 @@
+//! Keeps the history of performance. Each night measures every measured scenario with the same
+//! seeds, so that a simulation gives the same figures until something changes. It compares them
+//! with those of an earlier night, its baseline, as `detsim bench --baseline` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim::measure::benchmark::{COMPARED, Change, Run, Unit, compare};
+use detsim::run::Options;
+use detsim::run::measure::measurement;
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::progress::Goal;
+use detsim_campaign::workers::Workers;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, binary, interrupt};
+use detsim_record::words::and;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::nights::{describe_change, subject};
+use detsim_results::nights::{Failure, Figures, Measured, Night, failure_name};
+
+use super::tally;
+use crate::sweep::{Suite, SweepRecorder};
+
+/// How the name of a regression begins.
+pub const SIGNATURE: &str = "performance/regression";
+/// The number of samples of each figure, with which a rank test can show a difference.
+const SEEDS: u64 = 10;
+/// By this share, a median may be worse than the baseline's. It is the default of `detsim bench`.
+const TOLERANCE: f64 = 0.05;
+/// The first words of the statements that configure members.
+const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
+
+/// Adds the figures of the measured scenarios to the night, and the failures of their runs.
+pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night: &mut Night) {
+    for scenario in &suite.scenarios {
+        if scenario.is_profile() || !Options::of(&scenario.script, 0).is_measured() {
+            continue;
+        }
+        let scenario = &match scenario.form {
+            Form::Cluster(_) => scenario.with_script(scenario.script.clone()),
+            _ => scenario.clone(),
+        };
+        let choice = suite.choice.of(&scenario.name);
+        let (runs, failed) = sample(context, choice, scenario);
+        let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));
+        night.failures.extend(failures);
+        if runs.is_empty() || interrupt::is_requested() {
+            continue;
+        }
+        let words = ["bench", &scenario.name, "--seeds", &format!("1..{SEEDS}")];
+        let text = scenario.text();
+        let measured = Measured {
+            runs,
+            simulation: choice.is_deterministic().then(|| binary::build().simulation),
+            binary: binaries(choice),
+            script: text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect(),
+            command: context.command(&words, &choice.arguments_for(scenario)),
+            baseline: night.number,
+        };
+        night.measured.insert(suite.choice.test(&scenario.name), measured);
+    }
+}
+
+/// The figures of each seed that has any, and the first run that has failed.
+fn sample(
+    context: &Context,
+    choice: &Choice,
+    scenario: &Loaded,
+) -> (Vec<Figures>, Option<RunRecord>) {
+    let work = |seed| {
+        let record = run_in(choice, scenario, seed);
+        let mut figures = Run::of(seed, &measurement(&record.history)).figures;
+        figures.retain(|key, _| COMPARED.iter().any(|figure| figure.key == key));
+        (seed, figures, (record.verdict > Verdict::Undecided).then_some(record))
+    };
+    context.monitor.note(&format!("measuring {} with the seeds 1..{SEEDS}", scenario.name));
+    // Runs in real time would slow each other down.
+    let threads = if choice.is_deterministic() { context.threads } else { Some(1) };
+    let goal = Goal { runs: Some(SEEDS), ..Goal::default() };
+    let mut runs = BTreeMap::new();
+    let mut failed = BTreeMap::new();
+    let mut pool = Workers::new(threads, context.monitor).begin(goal);
+    pool.run(1..=SEEDS, work, |(seed, figures, record), progress| {
+        progress.count(record.is_some());
+        runs.extend((!figures.is_empty()).then_some((seed, figures)));
+        failed.extend(record.map(|record| (seed, record)));
+    });
+    (runs.into_values().collect(), failed.into_values().next())
+}
+
+/// The servers with the beginnings of their checksums. The simulated one is a part of detsim.
+fn binaries(choice: &Choice) -> String {
+    let servers = choice.servers().iter();
+    let names =
+        servers.map(|it| format!("{} ({:.12})", it.version, it.sha256().unwrap_or_default()));
+    let own = choice.servers().is_empty().then(|| format!("detsim ({})", binary::digest()));
+    and(names.chain(own).collect())
+}
+
+/// Compares tonight's figures with their baselines, and adds a failure for each regression.
+pub fn judge(earlier: &[Night], night: &mut Night) {
+    for (test, mut now) in night.measured.clone() {
+        let name = failure_name(SIGNATURE, &test);
+        let since = since_baseline(earlier, night, &test);
+        let changes = match since.first() {
+            // Real processes are faster on some nights than on others, without any change.
+            Some((_, then)) if now.simulation.is_some() || !differences(then, &now).is_empty() => {
+                compare(&subject(then), &subject(&now))
+            }
+            _ => Vec::new(),
+        };
+        let worse = Vec::from_iter(changes.iter().filter(|it| it.is_regression(TOLERANCE)));
+        let is_gain = |change: &Change| {
+            change.is_worse() == Some(false) && (change.ratio() - 1.0).abs() > TOLERANCE
+        };
+        // After a gain, tonight is the baseline, so that the loss of that gain shows too.
+        if let Some((baseline, _)) = since.first()
+            && (!worse.is_empty() || !changes.iter().any(is_gain))
+        {
+            now.baseline = baseline.number;
+        }
+        if worse.is_empty() {
+            night.refuted.insert(name);
+        } else {
+            let failure = regression(&test, &since, (night.number, &now), &worse);
+            night.failures.insert(name, failure);
+        }
+        night.measured.insert(test, now);
+    }
+}
+
+/// The earlier measurements of a test, from tonight's baseline on. None if it has no baseline.
+fn since_baseline<'a>(
+    earlier: &'a [Night],
+    night: &Night,
+    test: &str,
+) -> Vec<(&'a Night, &'a Measured)> {
+    let mut all =
+        Vec::from_iter(earlier.iter().filter_map(|it| Some((it, it.measured.get(test)?))));
+    // Another simulation version gives other figures for the same server.
+    let simulation = night.measured[test].simulation;
+    let Some((last, before)) = all.last().filter(|(_, it)| it.simulation == simulation) else {
+        return Vec::new();
+    };
+    // Whoever mutes a regression accepts the figures that its report has shown.
+    let name = failure_name(SIGNATURE, test);
+    let is_accepted = last.failures.contains_key(&name)
+        && night.reason(&name).is_some_and(|reason| last.reason(&name) != Some(reason));
+    let baseline = if is_accepted { last.number } else { before.baseline };
+    all.retain(|(night, _)| night.number >= baseline);
+    all
+}
+
+/// The failure for figures that are `worse` tonight than in the first of the nights `since`.
+fn regression(
+    test: &str,
+    since: &[(&Night, &Measured)],
+    tonight: (u64, &Measured),
+    worse: &[&Change],
+) -> Failure {
+    let name = failure_name(SIGNATURE, test);
+    let baseline = since[0].0.number;
+    let good = since.iter().rposition(|(it, _)| !it.failures.contains_key(&name)).unwrap_or(0);
+    let bad = since.get(good + 1).map_or(tonight, |(night, measured)| (night.number, measured));
+    let mut causes = differences(since[good].1, bad.1);
+    if causes.is_empty() {
+        causes.push("something changed that detsim does not record, such as an application".into());
+    }
+    let explanation = format!(
+        "Performance is worse than in night {baseline}: {}. The first bad night was {}, when {}.",
+        and(worse.iter().map(|change| describe_change(change)).collect()),
+        bad.0,
+        causes.join("; ")
+    );
+    let mut failure = Failure::new(test, Verdict::Unmet, explanation, tonight.1.command.clone());
+    for Change { figure, estimates, .. } in worse {
+        let sign = if figure.unit == Unit::Rate { -1.0 } else { 1.0 };
+        let badness = (sign * estimates[1].median * 100.0) as i64;
+        failure.expectations.insert(format!("{} against night {baseline}", figure.name), badness);
+    }
+    failure
+}
+
+/// What differs between two measurements, as clauses.
+fn differences(then: &Measured, now: &Measured) -> Vec<String> {
+    let mut clauses = Vec::new();
+    if then.binary != now.binary {
+        clauses.push(format!("the binary changed from {} to {}", then.binary, now.binary));
+    }
+    for (what, configures) in [("configuration", true), ("scenario", false)] {
+        let [old, new] = [then, now].map(|measured| {
+            let is_its = |line: &&String| {
+                CONFIGURING.contains(&line.split(' ').next().unwrap_or_default()) == configures
+            };
+            Vec::from_iter(
+                measured.script.iter().filter(is_its).flat_map(|line| line.split_whitespace()),
+            )
+        });
+        let only = |own: &[&str], other: &[&str]| {
+            let words = BTreeSet::from_iter(own.iter().filter(|word| !other.contains(word)));
+            and(words.iter().take(3).map(|word| format!("`{word}`")).collect())
+        };
+        let details = [("had", only(&old, &new)), ("now has", only(&new, &old))];
+        let details = details.iter().filter(|(_, words)| !words.is_empty());
+        let details = Vec::from_iter(details.map(|(verb, words)| format!("it {verb} {words}")));
+        if old != new {
+            let details = if details.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", details.join(", and "))
+            };
+            clauses.push(format!("the {what} changed{details}"));
+        }
+    }
+    clauses
+}

@@ -1,0 +1,157 @@
+//! Retries the failures of earlier nights, so that a night is green only if they do not recur.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use detsim::run::planned_seed;
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::progress::Goal;
+use detsim_campaign::{Context, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_results::nights::{Failure, FailureStatus, Night, failure_histories, failure_name};
+
+use super::performance::SIGNATURE;
+use super::tally;
+use crate::sweep::{self, Suite, SweepRecorder};
+
+/// A failure is retried with its own seed and so many others. If it has one chance in eight with
+/// each, all of them pass in one night of 25.
+const SEEDS: u64 = 24;
+/// The same for real processes, whose runs can take minutes.
+const REAL_TIME_SEEDS: u64 = 3;
+/// If a shrunk scenario has failed with so many of eight seeds, passing all retries shows a fix.
+const RELIABLE: u64 = 2;
+
+/// Retries each failure that is not resolved and has not occurred tonight, and adds it to the night
+/// if it recurs.
+pub fn retry(
+    context: &Context,
+    suite: &Suite,
+    earlier: &[Night],
+    recorder: &SweepRecorder,
+    night: &mut Night,
+) {
+    let tonight = tally::failures(recorder);
+    for known in failure_histories(earlier) {
+        // Each night measures again, so a regression needs no retry.
+        let is_decided = tonight.contains_key(known.name) || known.name.starts_with(SIGNATURE);
+        if is_decided || known.state == FailureStatus::Resolved {
+            continue;
+        }
+        let Some(scripts) = scripts(context, suite, known.failure, recorder) else { continue };
+        let Some(last) = scripts.last() else {
+            night.remarks.push(format!("this build cannot replay {}", known.name));
+            continue;
+        };
+        let is_drawn = matches!(last.form, Form::Drawn);
+        let count = match suite.choice.of(&last.name).is_deterministic() {
+            _ if !is_drawn && planned_seed(&last.script).is_some() => 0,
+            true => SEEDS,
+            false => REAL_TIME_SEEDS,
+        };
+        let own =
+            scripts.iter().map(|it| (it, planned_seed(&it.script).unwrap_or(known.failure.seed)));
+        let others = (1..=count).map(|nth| (last, night.number * 1_000_000 + nth));
+        let runs = Vec::from_iter(own.chain(others));
+        let mut has_recurred = false;
+        for (scenario, record) in failing(context, suite, &runs, known.name, known.failure) {
+            for (name, again) in tally::keep(context, recorder, scenario, &record) {
+                if is_same(known.name, known.failure, &name, again.verdict) && !has_recurred {
+                    has_recurred = true;
+                    night.failures.insert(known.name.to_owned(), recurred(known.failure, again));
+                } else if is_of_server(again.verdict) {
+                    night.failures.entry(name).or_insert(again);
+                }
+            }
+        }
+        let is_shrunk = last.name == sweep::NAME || scripts.len() > 1;
+        let is_reliable = is_shrunk && known.failure.failing_seeds >= RELIABLE;
+        if is_reliable && !has_recurred && !interrupt::is_requested() {
+            night.refuted.insert(known.name.to_owned());
+        }
+    }
+}
+
+/// The scripts that have shown a failure, of which the last gets further seeds. `None` if there is
+/// nothing to retry, and none if this build cannot read them.
+fn scripts(
+    context: &Context,
+    suite: &Suite,
+    failure: &Failure,
+    recorder: &SweepRecorder,
+) -> Option<Vec<Loaded>> {
+    let is_its = |name: &str| suite.choice.test(name) == failure.test;
+    let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
+    let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
+    let Some(scenario) = suite.scenarios.iter().find(|it| is_its(&it.name)) else {
+        // A run that only fell short of the demands has left no plan.
+        let has_plan = suite.generates && is_its(sweep::NAME) && !failure.plan.is_empty();
+        let generated = plan.map(|script| Loaded::generated(script, context.registry));
+        return has_plan.then(|| Vec::from_iter(generated));
+    };
+    if failure.verdict == Verdict::Undecided {
+        return None;
+    }
+    let mut scripts = vec![match scenario.is_generator() {
+        true => scenario.drawn(suite.draw(scenario, failure.seed).script),
+        false => scenario.clone(),
+    }];
+    // The fix may be in the user's files, of which the shrunk scenario is an old copy. And an
+    // expectation is right only in the script for which it was written.
+    if failure.source == recorder.head.digest(&scenario.name) && failure.verdict > Verdict::Unmet {
+        scripts.extend(plan.map(|script| scenario.drawn(script)));
+    }
+    Some(scripts)
+}
+
+/// Does the runs until one has the known failure. Returns those that have failed, in their order.
+fn failing<'a>(
+    context: &Context,
+    suite: &Suite,
+    runs: &[(&'a Loaded, u64)],
+    name: &str,
+    known: &Failure,
+) -> Vec<(&'a Loaded, RunRecord)> {
+    let has_recurred = AtomicBool::new(false);
+    let work = |(index, (scenario, seed)): (usize, &(&'a Loaded, u64))| {
+        let record = run_in(&suite.choice, scenario, *seed);
+        let failures = sweep::summary(scenario, &record).by_failure();
+        let is_known = failures
+            .iter()
+            .any(|it| is_same(name, known, &failure_name(it.failure(), &known.test), it.verdict));
+        has_recurred.fetch_or(is_known, Ordering::Relaxed);
+        (is_known || is_of_server(record.verdict)).then_some((index, *scenario, record))
+    };
+    let left = runs.iter().enumerate().take_while(|_| !has_recurred.load(Ordering::Relaxed));
+    let mut failed = Vec::new();
+    context.monitor.note(&format!("retrying {name}"));
+    let goal = Goal { runs: Some(runs.len() as u64), ..Goal::default() };
+    context.workers().begin(goal).run(left, work, |run, progress| {
+        progress.count(run.is_some());
+        failed.extend(run);
+    });
+    failed.sort_by_key(|(index, ..)| *index);
+    failed.into_iter().map(|(_, scenario, record)| (scenario, record)).collect()
+}
+
+/// Whether a retry has shown the known failure. One wrong state breaks different rules of safety
+/// with different seeds.
+fn is_same(known_name: &str, known: &Failure, name: &str, verdict: Verdict) -> bool {
+    name == known_name || known.verdict == Verdict::Safety && verdict == Verdict::Safety
+}
+
+/// Whether a verdict is wrong with any script. An expectation of a shrunk scenario may fail with a
+/// seed for which it was not written.
+fn is_of_server(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Liveness | Verdict::Crash | Verdict::Safety)
+}
+
+/// A known failure with the run that has shown it again. It keeps the means to retry it.
+fn recurred(known: &Failure, again: Failure) -> Failure {
+    let Failure { seed, needs, plan, source, failing_seeds, .. } = known.clone();
+    let expectations = match again.expectations.is_empty() {
+        true => known.expectations.clone(),
+        false => again.expectations.clone(),
+    };
+    Failure { seed, needs, plan, source, failing_seeds, expectations, ..again }
+}

@@ -2,9 +2,7 @@ name: A night of detsim
 description: Installs detsim, runs a night, keeps the archive of nights, and publishes the report.
 inputs:
   args:
-    description: >-
-      The arguments of `detsim nightly` or `detsim merge`, except --out and --archive. For example:
-      etcd.service ci/ --server etcd=3.6.18 --budget 1h
+    description: "The arguments of `detsim nightly` or `detsim merge`, except --out and --archive. For example: etcd.service ci/ --server etcd=3.6.18 --budget 1h"
   name:
     description: Names the report and the archive. Each series of nights needs its own
     default: night

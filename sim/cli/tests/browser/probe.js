@@ -101,7 +101,7 @@
   const linked = (links) => [...links].map((it) => it.getAttribute("href")).filter((it, at, all) => all.indexOf(it) === at).sort().join(" ");
 
   async function clickFindings() {
-    for (const finding of [...document.querySelectorAll(".finding")].reverse()) {
+    for (const finding of [...document.querySelectorAll("details.finding")].reverse()) {
       // The page opens with a finding selected, so something else has to be selected first.
       location.hash = "#op-0";
       dispatchEvent(new HashChangeEvent("hashchange"));

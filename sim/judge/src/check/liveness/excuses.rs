@@ -80,8 +80,8 @@ fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     }
 }
 
-/// A follower passes these lease requests to its leader, which first applies its whole log. A leader
-/// that is behind after a fault fails them, although its followers already serve writes.
+/// A follower passes these lease requests to its leader, which first applies its whole log. A
+/// leader that is behind after a fault fails them, although its followers already serve writes.
 fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let &Unmet { operation, from, until, .. } = unmet;
     let is_forwarded =

@@ -113,14 +113,13 @@ fn only_a_restart_with_an_overwritten_tail_explains_a_leader_without_committed_e
         syncs[0].last = (2, 4);
         syncs[1..].iter_mut().for_each(|sync| sync.commit = 5);
         syncs.insert(
-            1,
-            WalSync { at: Time(2), vote: (1, 0), last: (1, tail), commit: 3, ..syncs[1] },
+            0,
+            WalSync { at: Time(0), vote: (1, 0), last: (1, tail), commit: 3, ..syncs[1] },
         );
-        script.nemesis_event(0, 1, &[FaultEvent::Started(MemberIndex(1))]);
-        script.history.nemesis_events[0].at = Time(restarted);
+        script.nemesis_event(restarted, 1, &[FaultEvent::Started(MemberIndex(1))]);
         script
     };
-    only_first("22442", ("3.7.5", "raft"), [script(9, 3), script(3, 3), script(9, 1)]);
+    only_first("22442", ("3.7.5", "raft"), [script(9, 0), script(3, 0), script(9, 1)]);
 }
 
 #[test]

@@ -101,23 +101,21 @@ pub struct Unmet {
 }
 
 impl Unmet {
-    /// The failed expectations of a run, each once, except those that its scenario allows.
+    /// The failed expectations of a run, except those that its scenario allows.
     pub fn all(run: &RunRecord) -> Vec<Unmet> {
-        let mut named = BTreeSet::new();
         let mut all = Vec::new();
         for deviation in &run.execution.deviations {
             let finding = deviation.finding();
-            let statement = deviation.statement.clone();
-            if finding.is_expectation()
-                && run.findings.contains(&finding)
-                && named.insert(statement.clone())
-            {
-                let limits =
-                    run.execution.budgets.iter().filter(|it| statement.ends_with(&it.budget));
+            if finding.is_expectation() && run.findings.contains(&finding) {
+                let limits = run
+                    .execution
+                    .budgets
+                    .iter()
+                    .filter(|it| deviation.what.ends_with(&it.measured));
                 let badness = limits.map(|limit| limit.badness).max().unwrap_or(0);
                 all.push(Unmet {
                     signature: finding.signature(),
-                    statement,
+                    statement: deviation.statement.clone(),
                     what: finding.explanation,
                     badness,
                 });

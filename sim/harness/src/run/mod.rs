@@ -26,6 +26,8 @@ mod targets;
 mod traffic;
 mod watches;
 
+use std::collections::BTreeSet;
+
 use detsim_language::Script;
 use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultTarget};
@@ -160,7 +162,7 @@ fn execute(
             Stop::Harness(what) => Stop::Harness(locate(what)),
             Stop::Impossible(what) => runner.unmet("possible", locate(what)),
             Stop::Failed if let Some(deviation) = runner.execution.deviations.last_mut() => {
-                deviation.statement = step.statement.to_string();
+                deviation.statement = label(&steps[..executed], step);
                 // The statement's text does not tell one round from another.
                 if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
                     deviation.what.insert_str(0, &location);
@@ -188,6 +190,16 @@ fn execute(
         return (Some(stop), executed);
     }
     (None, steps.len())
+}
+
+/// A step's statement, with a comment that tells it from earlier lines with the same text.
+fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
+    let alike = earlier.iter().filter(|it| it.statement == step.statement);
+    let lines = BTreeSet::from_iter(alike.map(|it| it.number).filter(|it| *it < step.number));
+    match lines.len() {
+        0 => step.statement.to_string(),
+        count => format!("{} # occurrence {}", step.statement, count + 1),
+    }
 }
 
 /// The first statement that a run loses by ending early, other than the passing of time. A branch

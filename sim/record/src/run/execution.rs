@@ -131,7 +131,8 @@ pub struct Deviation {
     /// in the scenario language: `value=v count=1`. It has a revision only if one was expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<String>,
-    /// The statement that has failed, as the scenario has it.
+    /// The statement that has failed, as the scenario has it. If earlier lines have the same text,
+    /// `# occurrence 2` follows.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub statement: String,
     /// The goroutines of a sandboxed etcd that does not stop.

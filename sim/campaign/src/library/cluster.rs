@@ -1,5 +1,6 @@
 //! Makes a scenario of the files with which an operator runs etcd, such as a unit or a manifest.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use detsim_deployment::{Deployment, RUNNING, Request};
 
 use super::{Form, Loaded};
 use crate::Usage;
-use crate::paths::{is_bundle, tidy_path};
+use crate::paths::{is_bundle, shown, tidy_path};
 
 /// How the comments begin that tell what was changed or assumed when the files were read.
 pub const CAVEAT: &str = "Note: ";
@@ -33,6 +34,20 @@ pub(crate) fn is_deployment(name: &str) -> bool {
             && !is_bundle(path)
             && std::fs::read(path).is_ok_and(|it| !is_ours(String::from_utf8_lossy(&it).into()))
     })
+}
+
+/// A warning for each deployment file in the named directories, unless it is named too. A directory
+/// stands only for its scenarios, because its other files may describe several clusters.
+pub fn ignored(named: &[String]) -> Vec<String> {
+    let entries = named.iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
+    let is_ignored = |file: &&String| {
+        [".service", ".yaml", ".yml"].iter().any(|ending| file.ends_with(ending))
+            && named.iter().all(|name| tidy_path(name) != **file)
+            && read(Request { files: vec![file.into()], ..Request::default() }).is_ok()
+    };
+    let advice = "to test the cluster that it describes, name the file itself";
+    files.iter().filter(is_ignored).map(|file| format!("{file} is not tested: {advice}")).collect()
 }
 
 /// Reads deployment files.

@@ -271,11 +271,12 @@ impl Choice {
         for scenario in scenarios.iter().filter(|it| header::read(&it.story) != Ok(None)) {
             own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
-        let others = match own.values().next() {
-            // The default world is then not needed, and may not fit the options.
-            Some(first) if !generates && own.len() == scenarios.len() => first.clone(),
-            _ => Choice::new(context)?,
-        };
+        // Scenarios beside a deployment are about its release.
+        let cluster = scenarios.iter().find(|it| matches!(it.form, Form::Cluster(_)));
+        let of_cluster = cluster.and_then(|cluster| own.get(&cluster.name));
+        // Otherwise the default world may not be needed, and may not fit the options.
+        let any = own.values().next().filter(|_| !generates && own.len() == scenarios.len());
+        let others = of_cluster.or(any).cloned().map_or_else(|| Choice::new(context), Ok)?;
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
         Ok(Choice { own, warnings, ..others })
     }

@@ -25,6 +25,15 @@ fn deployment_files_need_a_release_and_an_unreadable_one_says_how_it_was_taken()
 }
 
 #[test]
+fn a_unit_among_the_scenarios_of_a_directory_is_not_silently_left_out() {
+    let (workdir, _) = with_unit("night-unit-in-directory");
+    workdir.write("own.scenario", PASSES);
+    workdir.write("other.yaml", "jobs: {}\n");
+    let printed = workdir.check("nightly . --seeds 1", 0, &["  etcd.service is not tested"]);
+    assert!(!printed.contains("other.yaml"), "{printed}");
+}
+
+#[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn every_seed_keeps_the_clusters_size_and_flags() {
     let workdir = Workdir::new("night-own-flags");

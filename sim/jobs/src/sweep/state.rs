@@ -99,6 +99,7 @@ impl Head {
         }
         for Loaded { name, story, .. } in suite.scenarios.iter().filter(|it| it.is_generator()) {
             let caveats = story.iter().filter_map(|line| line.strip_prefix(CAVEAT));
+            let caveats = caveats.map(|it| it.trim_start_matches(&format!("{name}: ")));
             self.caveats.extend(caveats.map(|caveat| format!("{name}: {caveat}")));
         }
         self.reproduce.clone_from(&suite.swarm.reproduce);

@@ -7,7 +7,7 @@ use detsim::run::planned_seed;
 use detsim::swarm::{Drawn, Swarm};
 use detsim_campaign::demands::Demands;
 use detsim_campaign::job::{Job, baseline, draw_with};
-use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::library::{Form, Loaded, cluster};
 use detsim_campaign::paths::tidy_path;
 use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::Choice;
@@ -34,6 +34,8 @@ pub struct Suite {
     pub swarm: Swarm,
     /// What is demanded of the runs.
     pub demands: Demands,
+    /// A warning for each deployment file that lies among the scenarios of a directory.
+    pub ignored: Vec<String>,
     /// The line coverage of the server, if that is measured.
     pub(super) meter: Option<Meter>,
     /// The server without its patch, if that is given.
@@ -97,8 +99,21 @@ impl Suite {
         let meter = Meter::new(&options.code, &choice, &entered)?;
         let base =
             options.code.base.as_ref().map(|it| Base::new(context, it, &choice)).transpose()?;
+        let ignored = cluster::ignored(&named);
+        ignored.iter().for_each(|warning| context.monitor.note(warning));
         let skips = Mutex::default();
-        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, base, swarms, skips })
+        Ok(Suite {
+            generates,
+            scenarios,
+            choice,
+            swarm,
+            demands,
+            ignored,
+            meter,
+            base,
+            swarms,
+            skips,
+        })
     }
 
     /// The script that a seed runs for one of the scenarios, with its features if it is a profile.

@@ -1,9 +1,9 @@
 //! A night for programs: as JSON, as JUnit XML, and as annotations of GitHub Actions.
 
-use detsim_results::nights::{failure_histories, verdict};
+use detsim_results::nights::{failure_histories, test_title, verdict};
 
 use super::Report;
-use super::news::{label, test_title, title};
+use super::news::{label, title};
 use crate::junit::CaseResult::{Failed, Passed, Skipped};
 use crate::junit::{self, Case};
 

@@ -3,22 +3,13 @@
 
 use detsim_record::words::{and, counted, seconds};
 use detsim_results::nights::{
-    FailureHistory, FailureStatus, GENERATED, Lapse, Night, failure_histories,
+    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, SEEN_IN, failure_histories, test_title,
 };
 
 use super::Report;
 
 /// How many scenarios a sentence names.
 const NAMED_MAX: usize = 5;
-
-/// A test as a reader knows it: `ci/upgrade.scenario on etcd`.
-pub(super) fn test_title(test: &str) -> String {
-    let test = test.trim_end_matches(" in the sandbox world");
-    match test.strip_prefix(GENERATED).filter(|rest| rest.is_empty() || rest.starts_with(' ')) {
-        Some(rest) => format!("generated scenarios{rest}"),
-        None => test.to_owned(),
-    }
-}
 
 /// A failure's signature, and where it has occurred.
 pub(super) fn title(history: &FailureHistory<'_>) -> String {
@@ -32,10 +23,31 @@ pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
     match (history.state, history.lapse) {
         _ if !history.is_red => "muted",
         (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => "recurring",
-        (_, Some(_)) => "worse",
+        (_, Some(Lapse::Further(_) | Lapse::Worse(..))) => "worse",
         (FailureStatus::New, _) => "new",
         _ => "ongoing",
     }
+}
+
+/// What has gone wrong. If a mute has lapsed, the reason for that is the news, and comes first.
+pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
+    let failure = history.failure;
+    let mut text = match history.lapse {
+        None => String::new(),
+        Some(Lapse::Unseen) => "Its mute is older than this failure, and does not count. ".into(),
+        Some(Lapse::Returned) => "Its mute ended when it was resolved. ".into(),
+        Some(Lapse::Further(statement)) => format!("Its mute does not cover `{statement}`. "),
+        Some(Lapse::Worse(statement, night)) => format!(
+            "Its mute covers the value of night {night}, but `{statement}` now misses by much more. "
+        ),
+    };
+    text += &failure.explanation;
+    // A mute covers them all, so its author must see them all.
+    if failure.expectations.len() > 1 && !history.name.starts_with(REGRESSION) {
+        let statements = failure.expectations.keys().map(|statement| format!("`{statement}`"));
+        text += &format!(" These statements have failed: {}.", and(statements.collect()));
+    }
+    text
 }
 
 impl<'a> Report<'a> {
@@ -83,7 +95,7 @@ impl<'a> Report<'a> {
         figures
     }
 
-    /// Since when and how often a failure of tonight occurs, and what became of its mute.
+    /// Since when and how often a failure of tonight occurs, and why it is muted.
     pub(super) fn status(&self, history: &FailureHistory<'_>) -> String {
         let tonight = self.tonight();
         let runs = tonight.runs_of(&history.failure.test);
@@ -99,17 +111,8 @@ impl<'a> Report<'a> {
         if !history.failure.needs.is_empty() {
             text += &format!(" It needs {}.", history.failure.needs);
         }
-        text + &match (history.lapse, tonight.reason(history.name)) {
-            (Some(Lapse::Returned), _) => " Its mute ended when it was resolved.".to_owned(),
-            (Some(Lapse::Further(statement)), _) => {
-                format!(" Its mute does not cover `{statement}`.")
-            }
-            (Some(Lapse::Worse(statement, night)), _) => format!(
-                " Its mute covers the value of night {night}, but `{statement}` now misses by much more."
-            ),
-            (None, None | Some("")) => String::new(),
-            (None, Some(reason)) => format!(" Muted: {reason}"),
-        }
+        let reason = tonight.reason(history.name).filter(|it| !it.is_empty() && !history.is_red);
+        text + &reason.map(|reason| format!(" Muted: {reason}")).unwrap_or_default()
     }
 
     /// What makes the next night green, and the lines that mute tonight's failures; `None` if no
@@ -117,7 +120,7 @@ impl<'a> Report<'a> {
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
         let night = self.tonight().number;
-        let lines = Vec::from_iter(red.map(|it| format!("{}  # seen in night {night}", it.name)));
+        let lines = Vec::from_iter(red.map(|it| format!("{}  # {SEEN_IN}{night}", it.name)));
         let (failures, these) = match lines.len() {
             0 => return None,
             1 => ("this failure no longer occurs", "it until then, add this line"),
@@ -135,7 +138,15 @@ impl<'a> Report<'a> {
         for now in failure_histories(self.nights) {
             let is_news =
                 before.iter().any(|then| then.name == now.name && then.state != now.state);
+            let baseline = tonight.measured.get(&now.failure.test).map(|it| it.baseline);
+            let is_accepted = now.name.starts_with(REGRESSION)
+                && earlier.iter().any(|night| {
+                    Some(night.number) == baseline && night.failures.contains_key(now.name)
+                });
             news.extend(match now.state {
+                FailureStatus::Resolved if is_news && is_accepted => {
+                    Some(format!("Accepted as the new baseline: {}", title(&now)))
+                }
                 FailureStatus::Resolved if is_news => Some(format!("Resolved: {}", title(&now))),
                 FailureStatus::Untested if is_news => Some(format!("Not run: {}", title(&now))),
                 FailureStatus::Silent(runs) => Some(format!(

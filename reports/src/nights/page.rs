@@ -3,11 +3,11 @@
 use maud::{Markup, html};
 
 use detsim_measure::benchmark::Unit;
-use detsim_record::words::seconds;
-use detsim_results::nights::{FailureHistory, failure_histories};
+use detsim_record::words::{counted, seconds};
+use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
-use super::news::{label, test_title, title};
+use super::news::{explanation, label, title};
 use super::trends::colour;
 use crate::cells;
 use crate::measured::show;
@@ -57,7 +57,7 @@ impl Report<'_> {
         let failure = history.failure;
         html! { article.finding.expected[!history.is_red] {
             h2 { (label(history)) ": " span { (title(history)) } }
-            p.sentence { (prose(&failure.explanation)) }
+            p.sentence { (prose(&explanation(history))) }
             p.what { (prose(&self.status(history))) }
             (command(&failure.command))
             p {
@@ -71,14 +71,14 @@ impl Report<'_> {
 
     fn plots(&self) -> Markup {
         let nights = self.recent();
-        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failed_runs() as f64)));
+        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failures.len() as f64)));
         html! { section {
             h2 { "Trends" }
             p.nights { "Nights " @for (night, colour) in nights.iter().zip(self.colours()) {
                 span class=(class(colour)) title=(colour) { (night.number) } " "
             } }
-            @if failed.iter().flatten().any(|runs| *runs > 0.0) && nights.len() > 1 {
-                (self.plot("Failed runs", &failed, &|runs| runs.to_string()))
+            @if failed.iter().flatten().any(|count| *count > 0.0) && nights.len() > 1 {
+                (self.plot("Failures", &failed, &|count| count.to_string()))
             }
             @for test in self.tonight().measured.keys() {
                 h3 { "Performance of " (test_title(test)) ", as the median of each night" }
@@ -99,7 +99,7 @@ impl Report<'_> {
             values.iter().flatten().filter(|it| it.is_finite()).fold(0.0, |most, it| it.max(most));
         let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
         let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
-            let value = (*value)?;
+            let value = value.filter(|it| it.is_finite())?;
             let tooltip = format!("night {}: {}", night.number, show(value));
             Some(Point { at: (x(index), (value / most).min(1.0)), tooltip })
         });
@@ -115,7 +115,14 @@ impl Report<'_> {
             ..Plot::default()
         };
         let tonight = values.last().copied().flatten().map(show).unwrap_or_default();
-        html! { div { p.rest { (name) ": " b { (tonight) } " tonight" } (plot.svg()) } }
+        let unanswered = values.iter().flatten().filter(|it| it.is_infinite()).count();
+        html! { div {
+            p.rest { (name) ": " b { (tonight) } " tonight" }
+            @if most > 0.0 { (plot.svg()) }
+            @if unanswered > 0 { p.rest {
+                "In " (counted(unanswered, "nights")) ", too many requests got no answer to measure this."
+            } }
+        } }
     }
 
     fn tables(&self) -> Markup {
@@ -128,7 +135,7 @@ impl Report<'_> {
             number("night"),
             text("verdict"),
             number("runs"),
-            number("failed"),
+            number("failures"),
             number("CPU s"),
             text("commit"),
         ]);
@@ -138,7 +145,7 @@ impl Report<'_> {
                 night.number,
                 colour,
                 night.runs(),
-                night.failed_runs(),
+                night.failures.len() as u64,
                 cpu,
                 &night.commit
             ]);

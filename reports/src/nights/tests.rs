@@ -70,6 +70,14 @@ fn a_mute_ends_when_its_failure_is_resolved_and_a_new_line_mutes_the_return() {
 }
 
 #[test]
+fn a_line_that_is_older_than_its_failure_mutes_nothing() {
+    let mut nights = nights(&[&[], BUG, BUG]);
+    mute(&mut nights, "bug", "left over");
+    assert_eq!(verdicts(&nights), ".XX");
+    assert_eq!(verdicts(&nights[1..]), "..", "a new archive has to trust the line");
+}
+
+#[test]
 fn a_mute_lasts_while_a_rare_failure_is_not_resolved() {
     let rare: &[(&str, u64)] = &[("bug", 1)];
     let mut nights = nights(&[rare, &[], &[], rare]);
@@ -81,16 +89,19 @@ fn a_mute_lasts_while_a_rare_failure_is_not_resolved() {
 
 #[test]
 fn a_mute_covers_neither_a_much_worse_value_nor_another_expectation() {
-    let with = |values: [&[(&str, i64)]; 4]| {
+    let muted_from = |index: usize, values: [&[(&str, i64)]; 4]| {
         let mut nights = nights(&[BUG; 4]);
-        mute(&mut nights[1..], "bug", "known");
+        mute(&mut nights[index..], "bug", "seen in night 1: ours");
         for (night, values) in nights.iter_mut().zip(values) {
             let values = values.iter().map(|(statement, value)| ((*statement).to_owned(), *value));
             night.failures.get_mut("bug").unwrap().expectations = values.collect();
         }
         verdicts(&nights)
     };
+    let with = |values: [&[(&str, i64)]; 4]| muted_from(1, values);
     let p99 = |value| [("expect p99", value)];
+    let late = muted_from(2, [&p99(23), &p99(790), &p99(790), &p99(23)]);
+    assert_eq!(late, "XXX.", "the line is about the night that it names");
     assert_eq!(with([&p99(30), &p99(40), &p99(50), &p99(25)]), "X.X.", "it must not creep");
     assert_eq!(with([&p99(-100), &p99(-60), &p99(-40), &p99(-200)]), "X.X.", "a throughput");
     assert_eq!(with([&p99(30), &[("expect p50", 1)], &p99(30), &p99(i64::MAX)]), "XX.X");
@@ -110,6 +121,7 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
         states(&nights[..2]),
         [("often", FailureStatus::Ongoing), ("once", silent), ("seldom", silent)]
     );
+    assert!(report(&nights[..2]).other_news()[0].starts_with("Not seen since night 1: once"));
     // A rate of 10 in 1000 is resolved after 300 clean runs; 1 in 1000 after 3000.
     let resolved = FailureStatus::Resolved;
     assert_eq!(

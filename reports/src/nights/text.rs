@@ -2,10 +2,11 @@
 
 use detsim_measure::benchmark::Unit;
 use detsim_record::words::counted;
+use detsim_results::nights::test_title;
 use detsim_results::tally::HEADING;
 
 use super::Report;
-use super::news::{label, test_title, title};
+use super::news::{explanation, label, title};
 use crate::cells;
 use crate::measured::show;
 use crate::render::table::{Column, Table, markdown_text};
@@ -67,8 +68,7 @@ impl Report<'_> {
         for history in &red {
             let heading = format!("{} failure: {}", label(history), title(history));
             let heading = heading[..1].to_uppercase() + &heading[1..];
-            text += &format
-                .list(&heading, &[history.failure.explanation.clone(), self.status(history)]);
+            text += &format.list(&heading, &[explanation(history), self.status(history)]);
             text += &format.code(std::slice::from_ref(&history.failure.command));
         }
         if let Some((how, lines)) = self.remedy() {
@@ -76,7 +76,7 @@ impl Report<'_> {
         }
         let muted = muted
             .iter()
-            .map(|it| format!("{}: {} {}", title(it), it.failure.explanation, self.status(it)));
+            .map(|it| format!("{}: {} {}", title(it), explanation(it), self.status(it)));
         text += &format.list("Muted failures", &Vec::from_iter(muted));
         text += &format.list("What else has changed", &self.other_news());
         text += &format.list("Warnings", &[&self.warnings[..], &night.remarks].concat());
@@ -110,7 +110,7 @@ impl Report<'_> {
         text
     }
 
-    /// A sparkline for the verdicts, the failed runs, and each measured time.
+    /// A sparkline for the verdicts, the number of failures, and each measured time.
     fn trends(&self, format: Format) -> Table {
         let skipped = self.recent().len().saturating_sub(WIDTH);
         let nights = &self.recent()[skipped..];
@@ -125,8 +125,8 @@ impl Report<'_> {
         let marks: String =
             colours.iter().map(|it| if *it == "green" { green } else { red }).collect();
         table.row(cells!["verdict", marks, colours[colours.len() - 1]]);
-        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failed_runs() as f64)));
-        table.row(cells!["failed runs", sparkline(&failed), tonight.failed_runs()]);
+        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failures.len() as f64)));
+        table.row(cells!["failures", sparkline(&failed), tonight.failures.len() as u64]);
         for test in tonight.measured.keys() {
             table.heading(test_title(test));
             for series in self.series(test).iter().filter(|it| it.figure.unit == Unit::Time) {

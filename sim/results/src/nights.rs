@@ -1,8 +1,8 @@
 //! The results of nightly runs ("nights"), and the status of each failure across them.
 //!
 //! A night is red if a failure occurs in it that is not muted. A mute covers what its author could
-//! see: the failure as it was in the last night before the line was written. It covers no further
-//! expectation, no much worse value, and no return of the failure after it was resolved.
+//! see: the failure as it was in one night. It covers no further expectation, no much worse value,
+//! and no return of the failure after it was resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,11 @@ use detsim_record::{Build, Environment, Verdict};
 
 /// The gap of a night that a signal has ended.
 pub const INTERRUPTED: &str = "the night was interrupted";
+
+/// How the name of a regression of performance begins.
+pub const REGRESSION: &str = "performance/regression";
+/// In the comment of a mute, this precedes the number of the night whose report has printed it.
+pub const SEEN_IN: &str = "seen in night ";
 
 /// The results of one nightly run. A *test* is a scenario on a kind of server: `swarm`,
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.
@@ -82,6 +87,8 @@ pub type Figures = BTreeMap<String, Option<f64>>;
 /// The performance of one test in one night.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Measured {
+    /// The name of its scenario.
+    pub scenario: String,
     /// The figures of each run.
     pub runs: Vec<Figures>,
     /// The simulation version; `None` for real processes.
@@ -153,6 +160,15 @@ pub fn failure_name(signature: &str, test: &str) -> String {
     name.replace(" #", " \\#")
 }
 
+/// A test as a reader knows it: `ci/upgrade.scenario on etcd`.
+pub fn test_title(test: &str) -> String {
+    let test = test.trim_end_matches(" in the sandbox world");
+    match test.strip_prefix(GENERATED).filter(|rest| rest.is_empty() || rest.starts_with(' ')) {
+        Some(rest) => format!("generated scenarios{rest}"),
+        None => test.to_owned(),
+    }
+}
+
 /// The gap of a night whose runs were all skipped.
 pub const NOTHING_RAN: &str = "no scenario could run";
 
@@ -169,11 +185,6 @@ impl Night {
     /// The number of runs of all tests.
     pub fn runs(&self) -> u64 {
         self.tests.values().sum()
-    }
-
-    /// The number of failed runs.
-    pub fn failed_runs(&self) -> u64 {
-        self.failures.values().map(Failure::runs_with_replay).sum()
     }
 
     /// Whether a signal has ended it.
@@ -210,11 +221,6 @@ impl Failure {
             source: 0,
             expectations: BTreeMap::new(),
         }
-    }
-
-    /// The number of failed runs, or 1 if only a replay failed.
-    pub fn runs_with_replay(&self) -> u64 {
-        self.runs.max(1)
     }
 }
 
@@ -262,6 +268,8 @@ impl FailureStatus {
 /// Why a line no longer mutes its failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lapse<'a> {
+    /// The line is older than the failure, so its author has meant another one.
+    Unseen,
     /// The failure was resolved, and has returned.
     Returned,
     /// This statement fails too.
@@ -319,7 +327,7 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
         history.state = history.state(nights);
         if history.state.is_seen() {
             let reason = nights.last().and_then(|tonight| tonight.reason(history.name));
-            history.lapse = reason.and_then(|reason| history.lapse(nights, reason));
+            history.lapse = reason.and_then(|_| history.lapse(nights));
             history.is_red = reason.is_none() || history.lapse.is_some();
         }
     }
@@ -334,6 +342,24 @@ pub fn verdict(nights: &[Night]) -> Verdict {
     let of_fault = |it| if it == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
     let verdicts = red.map(|it| it.failure.verdict).chain(faults.map(of_fault));
     verdicts.max().unwrap_or(Verdict::Passed)
+}
+
+/// The index of the night whose occurrence of a failure the last night's mute is about.
+///
+/// That is the night which its comment names, or else the last one with that failure before the
+/// line was written. A line that comes with a new archive is about the first night that reads it.
+pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
+    let reason = nights.last()?.reason(failure)?;
+    let is_without = |night: &Night| night.reason(failure) != Some(reason);
+    let written = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
+    let numbers = reason.split(SEEN_IN).skip(1).filter_map(|rest| {
+        rest.split(|character: char| !character.is_ascii_digit()).next()?.parse::<u64>().ok()
+    });
+    let named = numbers
+        .max()
+        .and_then(|number| nights[..written].iter().position(|it| it.number == number));
+    let mut candidates = named.into_iter().chain((0..written).rev()).chain([written]);
+    candidates.find(|index| nights[*index].failures.contains_key(failure))
 }
 
 impl<'a> FailureHistory<'a> {
@@ -353,13 +379,10 @@ impl<'a> FailureHistory<'a> {
         if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
 
-    /// Why the line with this reason does not mute tonight's occurrence, if it does not.
-    fn lapse(&self, nights: &[Night], reason: &str) -> Option<Lapse<'a>> {
+    /// Why tonight's line does not mute tonight's occurrence, if it does not.
+    fn lapse(&self, nights: &[Night]) -> Option<Lapse<'a>> {
         let of = |index: &usize| nights[*index].failures.get(self.name);
-        let is_without = |night: &Night| night.reason(self.name) != Some(reason);
-        let written = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
-        let mut earlier = (0..written).rev().chain(written..nights.len());
-        let shown = earlier.find(|index| of(index).is_some())?;
+        let Some(shown) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
         let mut returns =
             (shown + 1..nights.len()).filter(|it| of(it).is_some() && of(&(it - 1)).is_none());
         if returns.any(|index| self.runs_missing(&nights[..index]) == Some(0)) {
@@ -380,25 +403,30 @@ impl<'a> FailureHistory<'a> {
         })
     }
 
-    /// How many more runs of its test must pass before it counts as resolved; `None` if it occurred
-    /// in the last night, or never.
+    /// How many runs of its test must pass in a row before it counts as resolved; `None` if these
+    /// nights do not have it.
     ///
-    /// A failure seen in `r` of `n` runs is resolved after `3 n / r` consecutive runs without it:
-    /// had nothing changed, that would happen one time in twenty (the rule of three). An
-    /// incomplete night may not have retried it, and so does not count.
-    fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
+    /// A failure seen in `r` of `n` runs is resolved after `3 n / r` runs without it: had nothing
+    /// changed, that would happen one time in twenty (the rule of three).
+    pub fn runs_to_resolve(&self, nights: &[Night]) -> Option<u64> {
         let has = |night: &Night| night.failures.contains_key(self.name);
-        let first = nights.iter().position(has)?;
-        let last = nights.iter().rposition(has)?;
-        let runs: u64 = nights[first..=last].iter().map(|it| it.runs_of(&self.failure.test)).sum();
-        let failures = nights.iter().filter_map(|night| night.failures.get(self.name));
+        let period = &nights[nights.iter().position(has)?..=nights.iter().rposition(has)?];
+        let runs: u64 = period.iter().map(|night| night.runs_of(&self.failure.test)).sum();
+        let failures = period.iter().filter_map(|night| night.failures.get(self.name));
         let failed: u64 = failures.map(|failure| failure.runs).sum();
-        let expected = (3 * runs / failed.max(1)).max(1);
+        Some((3 * runs / failed.max(1)).max(1))
+    }
+
+    /// How many of those runs are still missing; `None` if it occurred in the last night, or never.
+    /// An incomplete night may not have retried it, and so does not count.
+    fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
+        let needed = self.runs_to_resolve(nights)?;
+        let last = nights.iter().rposition(|night| night.failures.contains_key(self.name))?;
         let later = nights[last + 1..].iter().filter(|night| night.gaps.is_empty());
         let passed = later.map(|night| match night.refuted.contains(self.name) {
-            true => expected,
+            true => needed,
             false => night.runs_of(&self.failure.test),
         });
-        (last + 1 < nights.len()).then(|| expected.saturating_sub(passed.sum()))
+        (last + 1 < nights.len()).then(|| needed.saturating_sub(passed.sum()))
     }
 }

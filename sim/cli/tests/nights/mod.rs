@@ -70,14 +70,31 @@ fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
     workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect count=2\ncheck"));
     workdir.night(7, &["Its mute does not cover `get k; expect count=2`"]);
 
+    workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect value=w\ncheck"));
+    workdir.night(7, &["Its mute does not cover `get k; expect value=w # occurrence 2`"]);
+
     workdir.write("ci/bad.scenario", PASSES);
-    workdir.night(0, &["Night 6: green, no failure", "Resolved: ", "no longer mutes it"]);
+    workdir.night(0, &["Night 7: green, no failure", "Resolved: ", "no longer mutes it"]);
     workdir.write("ci/bad.scenario", FAILS);
-    let printed = workdir.night(7, &["Night 7: red, 1 recurring failure", "Its mute ended"]);
-    let line = printed.lines().find(|line| line.contains("# seen in night 7")).unwrap();
+    let printed = workdir.night(7, &["Night 8: red, 1 recurring failure", "Its mute ended"]);
+    let line = printed.lines().find(|line| line.contains("# seen in night 8")).unwrap();
     workdir.write("detsim-acknowledged.txt", line);
-    workdir.night(0, &["Night 8: green, 1 muted failure"]);
+    workdir.night(0, &["Night 9: green, 1 muted failure"]);
     assert_eq!(workdir.read("detsim-archive/.gitignore"), "*\n");
+}
+
+#[test]
+fn a_fix_is_resolved_in_one_night_however_few_runs_had_failed() {
+    for (name, first) in [("night-few-runs", ""), ("night-one-seed", "seed 5\n")] {
+        let workdir = Workdir::new(name);
+        workdir.write("detsim-muted.txt", "expect/answer in it.scenario");
+        for (text, code, part) in
+            [(FAILS, 0, "muted"), (PASSES, 0, "Resolved"), (FAILS, 7, "ended")]
+        {
+            workdir.write("it.scenario", &format!("{first}{text}"));
+            workdir.check("nightly it.scenario --seeds 1 --shrink 0s", code, &[part]);
+        }
+    }
 }
 
 #[test]
@@ -99,7 +116,7 @@ fn a_failure_of_few_seeds_is_retried_until_it_is_fixed() {
     workdir.write("rare.scenario", &PASSES.replace("put k v", "put k {w|v|v|v}"));
     night(&lucky, 7, &["1 ongoing failure"]);
     workdir.write("rare.scenario", &rare("v"));
-    night(&lucky, 0, &["green, no failure", "Not seen since night 3"]);
+    night(&lucky, 0, &["green, no failure", "Resolved: "]);
 }
 
 #[test]
@@ -130,7 +147,7 @@ fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
         let mut parts =
             vec![": green", "What was tested", "runs: 1", "1 passed", "server: ", "index"];
         if night == "2" {
-            parts.splice(1..1, ["trend", "verdict", "failed runs"]);
+            parts.splice(1..1, ["trend", "verdict", "failures"]);
         }
         assert_eq!(lines.len(), parts.len(), "{printed}");
         assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{printed}");

@@ -38,13 +38,16 @@ fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted(
     let cause =
         "The first bad night was 4, when the scenario changed (it had `sync-latency=4ms..6ms`";
     with("5ms..7ms", 7, &["New failure: performance/regression", "write p50 went from", cause]);
-    with("5ms..7ms", 7, &["Ongoing failure", "than in night 1", cause]);
+    let printed = with("5ms..7ms", 7, &["Ongoing failure", "than in night 1", cause]);
+    let command = printed.lines().find_map(|line| line.strip_prefix("  detsim ")).unwrap();
+    workdir.check(command, 7, &["This is a regression"]);
     with("4ms..6ms", 0, &["Resolved: performance/regression"]);
+    workdir.check(command, 0, &["No difference shown"]);
 
     // A mute accepts the figures of the night before, and no worse ones.
     with("5ms..7ms", 7, &["Recurring failure"]);
     workdir.write("detsim-muted.txt", "performance/regression in load.scenario");
-    with("5ms..7ms", 0, &["Night 8: green, no failure"]);
+    with("5ms..7ms", 0, &["Night 8: green, no failure", "Accepted as the new baseline"]);
     with("7ms..9ms", 7, &["than in night 7"]);
 
     // A gain raises the baseline.

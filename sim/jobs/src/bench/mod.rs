@@ -10,7 +10,7 @@ mod promtool;
 mod ramp;
 mod scenarios;
 mod servers;
-mod variant;
+pub(crate) mod variant;
 
 use std::collections::BTreeMap;
 

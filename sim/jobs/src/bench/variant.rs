@@ -6,7 +6,7 @@ use detsim_campaign::library::{Loaded, parse};
 
 /// The scenario with `option benchmark`, and with a variant: flags such as `election-timeout=500`,
 /// a statement, or nothing. The text is changed, and not the script, so that its choices remain.
-pub(super) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
+pub(crate) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
     let find = |lines: &[String], word: &str| {
         let found = lines.iter().position(|it| it.split_whitespace().next() == Some(word));

@@ -129,6 +129,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     if seeds.first < first {
         night.limits.push(format!("earlier nights have already reached seed {}", first - 1));
     }
+    night.remarks.clone_from(&suite.ignored);
     night.first_seed = seeds.first;
     night.next_seed = seeds.first;
     let sweep = sweep::Options {
@@ -327,7 +328,7 @@ impl End<'_> {
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
         night.muted = known.reasons();
-        performance::judge(&nights, &mut night);
+        performance::judge(&nights, &mut night, &recorder);
         for failure in night.failures.values_mut() {
             let is_custom = recorder
                 .head

@@ -4,25 +4,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim::measure::benchmark::{COMPARED, Change, Run, Unit, compare};
+use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
 use detsim_campaign::job::run_in;
-use detsim_campaign::library::{Form, Loaded};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
 use detsim_campaign::progress::Goal;
 use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Context, binary, interrupt};
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
+use detsim_reports::measured::bench::Report;
 use detsim_reports::nights::{describe_change, subject};
-use detsim_results::nights::{Failure, Figures, Measured, Night, failure_name};
+use detsim_results::command;
+use detsim_results::nights::{
+    Failure, Figures, Measured, Night, REGRESSION, failure_name, muted_night,
+};
 
 use super::tally;
+use crate::bench::variant;
 use crate::sweep::{Suite, SweepRecorder};
 
-/// How the name of a regression begins.
-pub const SIGNATURE: &str = "performance/regression";
 /// The number of samples of each figure, with which a rank test can show a difference.
 const SEEDS: u64 = 10;
 /// By this share, a median may be worse than the baseline's. It is the default of `detsim bench`.
@@ -36,10 +40,8 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         if scenario.is_profile() || !Options::of(&scenario.script, 0).is_measured() {
             continue;
         }
-        let scenario = &match scenario.form {
-            Form::Cluster(_) => scenario.with_script(scenario.script.clone()),
-            _ => scenario.clone(),
-        };
+        // The figures are then the same that `detsim bench` prints.
+        let Ok(scenario) = &variant::of(scenario, "") else { continue };
         let choice = suite.choice.of(&scenario.name);
         let (runs, failed) = sample(context, choice, scenario);
         let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));
@@ -50,6 +52,7 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         let words = ["bench", &scenario.name, "--seeds", &format!("1..{SEEDS}")];
         let text = scenario.text();
         let measured = Measured {
+            scenario: scenario.name.clone(),
             runs,
             simulation: choice.is_deterministic().then(|| binary::build().simulation),
             binary: binaries(choice),
@@ -97,10 +100,11 @@ fn binaries(choice: &Choice) -> String {
     and(names.chain(own).collect())
 }
 
-/// Compares tonight's figures with their baselines, and adds a failure for each regression.
-pub fn judge(earlier: &[Night], night: &mut Night) {
+/// Compares tonight's figures with their baselines, and adds a failure for each regression. Its
+/// baseline is saved with the report, for the command that shows it.
+pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
     for (test, mut now) in night.measured.clone() {
-        let name = failure_name(SIGNATURE, &test);
+        let name = failure_name(REGRESSION, &test);
         let since = since_baseline(earlier, night, &test);
         let changes = match since.first() {
             // Real processes are faster on some nights than on others, without any change.
@@ -122,7 +126,12 @@ pub fn judge(earlier: &[Night], night: &mut Night) {
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
-            let failure = regression(&test, &since, (night.number, &now), &worse);
+            let mut failure = regression(&test, &since, (night.number, &now), &worse);
+            let then = Subject { scenario: now.scenario.clone(), ..subject(since[0].1) };
+            let file = format!("baseline-{}.json", night.failures.len() + 1);
+            recorder.put(&file, Report { subjects: vec![then], ..Report::default() }.json());
+            let path = shown(&recorder.folder.path().join(file));
+            failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);
         }
         night.measured.insert(test, now);
@@ -143,10 +152,10 @@ fn since_baseline<'a>(
         return Vec::new();
     };
     // Whoever mutes a regression accepts the figures that its report has shown.
-    let name = failure_name(SIGNATURE, test);
-    let is_accepted = last.failures.contains_key(&name)
-        && night.reason(&name).is_some_and(|reason| last.reason(&name) != Some(reason));
-    let baseline = if is_accepted { last.number } else { before.baseline };
+    let name = failure_name(REGRESSION, test);
+    let nights = [earlier, std::slice::from_ref(night)].concat();
+    let accepted = muted_night(&nights, &name).filter(|_| last.failures.contains_key(&name));
+    let baseline = before.baseline.max(accepted.map_or(0, |index| nights[index].number));
     all.retain(|(night, _)| night.number >= baseline);
     all
 }
@@ -158,7 +167,7 @@ fn regression(
     tonight: (u64, &Measured),
     worse: &[&Change],
 ) -> Failure {
-    let name = failure_name(SIGNATURE, test);
+    let name = failure_name(REGRESSION, test);
     let baseline = since[0].0.number;
     let good = since.iter().rposition(|(it, _)| !it.failures.contains_key(&name)).unwrap_or(0);
     let bad = since.get(good + 1).map_or(tonight, |(night, measured)| (night.number, measured));
@@ -181,6 +190,17 @@ fn regression(
     failure
 }
 
+/// Each setting of a line, such as `iops=500`, and the rest of the line as a whole.
+fn parts(line: &str) -> Vec<String> {
+    let (settings, rest): (Vec<_>, Vec<_>) =
+        line.split_whitespace().partition(|word| word.contains('='));
+    settings
+        .into_iter()
+        .map(str::to_owned)
+        .chain((!rest.is_empty()).then(|| rest.join(" ")))
+        .collect()
+}
+
 /// What differs between two measurements, as clauses.
 fn differences(then: &Measured, now: &Measured) -> Vec<String> {
     let mut clauses = Vec::new();
@@ -192,11 +212,9 @@ fn differences(then: &Measured, now: &Measured) -> Vec<String> {
             let is_its = |line: &&String| {
                 CONFIGURING.contains(&line.split(' ').next().unwrap_or_default()) == configures
             };
-            Vec::from_iter(
-                measured.script.iter().filter(is_its).flat_map(|line| line.split_whitespace()),
-            )
+            Vec::from_iter(measured.script.iter().filter(is_its).flat_map(|line| parts(line)))
         });
-        let only = |own: &[&str], other: &[&str]| {
+        let only = |own: &[String], other: &[String]| {
             let words = BTreeSet::from_iter(own.iter().filter(|word| !other.contains(word)));
             and(words.iter().take(3).map(|word| format!("`{word}`")).collect())
         };

@@ -8,9 +8,10 @@ use detsim_campaign::library::{Form, Loaded};
 use detsim_campaign::progress::Goal;
 use detsim_campaign::{Context, interrupt};
 use detsim_record::{RunRecord, Verdict};
-use detsim_results::nights::{Failure, FailureStatus, Night, failure_histories, failure_name};
+use detsim_results::nights::{
+    Failure, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
+};
 
-use super::performance::SIGNATURE;
 use super::tally;
 use crate::sweep::{self, Suite, SweepRecorder};
 
@@ -34,7 +35,7 @@ pub fn retry(
     let tonight = tally::failures(recorder);
     for known in failure_histories(earlier) {
         // Each night measures again, so a regression needs no retry.
-        let is_decided = tonight.contains_key(known.name) || known.name.starts_with(SIGNATURE);
+        let is_decided = tonight.contains_key(known.name) || known.name.starts_with(REGRESSION);
         if is_decided || known.state == FailureStatus::Resolved {
             continue;
         }
@@ -43,9 +44,9 @@ pub fn retry(
             night.remarks.push(format!("this build cannot replay {}", known.name));
             continue;
         };
-        let is_drawn = matches!(last.form, Form::Drawn);
-        let count = match suite.choice.of(&last.name).is_deterministic() {
-            _ if !is_drawn && planned_seed(&last.script).is_some() => 0,
+        let is_deterministic = suite.choice.of(&last.name).is_deterministic();
+        let count = match is_deterministic {
+            _ if has_one_seed(last) => 0,
             true => SEEDS,
             false => REAL_TIME_SEEDS,
         };
@@ -64,12 +65,22 @@ pub fn retry(
                 }
             }
         }
-        let is_shrunk = last.name == sweep::NAME || scripts.len() > 1;
-        let is_reliable = is_shrunk && known.failure.failing_seeds >= RELIABLE;
-        if is_reliable && !has_recurred && !interrupt::is_requested() {
+        let would_have_recurred = if has_one_seed(&scripts[0]) {
+            is_deterministic
+        } else if last.name == sweep::NAME || scripts.len() > 1 {
+            known.failure.failing_seeds >= RELIABLE
+        } else {
+            !matches!(last.form, Form::Drawn) && known.runs_to_resolve(earlier) <= Some(count)
+        };
+        if would_have_recurred && !has_recurred && !interrupt::is_requested() {
             night.refuted.insert(known.name.to_owned());
         }
     }
+}
+
+/// Whether a scenario of the user's always runs with the seed that it names.
+fn has_one_seed(scenario: &Loaded) -> bool {
+    !matches!(scenario.form, Form::Drawn) && planned_seed(&scenario.script).is_some()
 }
 
 /// The scripts that have shown a failure, of which the last gets further seeds. `None` if there is

@@ -2,7 +2,6 @@
 //! many it waived, and why. A rule that checked no case is untested; it has not passed.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
@@ -65,22 +64,12 @@ impl Totals {
         self.0.iter().filter(|(_, it)| it.checked == 0).map(|(rule, _)| rule.as_str()).collect()
     }
 
-    /// For the terminal: how many rules checked something, and the others by checker.
+    /// A line for the terminal on how many rules checked something; none if there are no rules.
     pub fn summary(&self) -> String {
-        if self.0.is_empty() {
-            return String::new();
+        match self.0.len() {
+            0 => String::new(),
+            rules => format!("{} of {rules} rules checked something\n", rules - self.idle().len()),
         }
-        let idle = self.idle();
-        let rules = self.0.len();
-        let mut text = format!("{} of {rules} rules checked something\n", rules - idle.len());
-        let mut by_checker: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (checker, rule) in idle.into_iter().filter_map(|rule| rule.split_once('/')) {
-            by_checker.entry(checker).or_default().push(rule);
-        }
-        for (checker, rules) in by_checker {
-            let _ = writeln!(text, "  checked nothing: {checker}: {}", rules.join(", "));
-        }
-        text
     }
 
     /// The section of a sweep's page.
@@ -107,7 +96,7 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
     }
     html! {
         section {
-            h2 { "Obligations" }
+            h2 { "What each rule checked" }
             details.rules {
                 summary {
                     (grouped(checked)) " checked and " (grouped(exempted)) " exempted by "
@@ -149,9 +138,7 @@ mod tests {
             totals.by_rule()["responsiveness/hangs"].to_string(),
             "7 checked; exempted: 3 partition"
         );
-        let expected =
-            "1 of 3 rules checked something\n  checked nothing: watch: undelivered, unique\n";
-        assert_eq!(totals.summary(), expected);
+        assert_eq!(totals.summary(), "1 of 3 rules checked something\n");
         assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
         assert_eq!(sum(&[run(0, 9)]).idle(), ["responsiveness/hangs"]);

@@ -21,6 +21,7 @@ use crate::render::table::{Cell, Column, Table};
 use crate::summary::{Group, clock, groups, verdicts};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
+use detsim_results::nights::test_title;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
@@ -175,7 +176,7 @@ fn failed_runs(runs: &[&RunSummary]) -> Table {
 
 /// A run's scenario, linked to the run's page if it has one.
 fn scenario(run: &RunSummary) -> Cell {
-    Cell::from(&run.scenario).class("name").link(run.page.as_deref())
+    Cell::from(test_title(&run.scenario)).class("name").link(run.page.as_deref())
 }
 
 fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
@@ -193,7 +194,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
         let worst = counts.last_key_value().map_or(Verdict::Skipped, |(it, _)| *it);
         let sum = |of: fn(&RunSummary) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
         let row = cells![
-            Cell::from(scenario).markup(catalog.describe(scenario)).class("name"),
+            Cell::from(test_title(scenario)).markup(catalog.describe(scenario)).class("name"),
             world,
             Cell::from(verdicts(&counts)).class(worst.name()),
             Cell::default().markup(seeds(&runs, &counts)),

@@ -6,9 +6,6 @@ use super::requests::Reached;
 use super::swarm::CoverageGoal;
 use crate::render::table::{Cell, Column, Table};
 
-/// The terminal names at most so many pairs that never met.
-const NAMED_MAX: usize = 5;
-
 /// The name under which runs list two states that have met, or one that has occurred.
 fn name(states: &[CoverageGoal<'_>], one: usize, other: usize) -> String {
     let [first, second] = [one.min(other), one.max(other)].map(|index| states[index].name);
@@ -23,19 +20,13 @@ pub fn counts(reached: &Reached, states: &[CoverageGoal<'_>]) -> Vec<(String, u6
     pairs.map(|pair| (pair.clone(), counts.get(&*pair).copied().unwrap_or(0))).collect()
 }
 
-/// One or two lines for the terminal; none if there are no states.
+/// A line for the terminal; none if there are no states.
 pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
     let all = counts(reached, states);
-    let never = Vec::from_iter(all.iter().filter(|(_, runs)| *runs == 0).map(|(pair, _)| &**pair));
-    let line = format!(
-        "{} of {} pairs of states overlapped during writes\n",
-        all.len() - never.len(),
-        all.len()
-    );
-    match never.len() {
-        _ if all.is_empty() => String::new(),
-        1..=NAMED_MAX => format!("{line}  never: {}\n", never.join(", ")),
-        _ => line,
+    let met = all.iter().filter(|(_, runs)| *runs > 0).count();
+    match all.len() {
+        0 => String::new(),
+        pairs => format!("{met} of {pairs} pairs of states overlapped during writes\n"),
     }
 }
 

@@ -51,7 +51,7 @@ pub fn reached<'a>(
     coverage.iter().map(|aim| (*aim, count(aim))).collect()
 }
 
-/// A line for the terminal on rate and repetitions, and one or more on goals.
+/// Lines for the terminal on rate, repetitions and coverage. Only the report names the gaps.
 pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut text = String::new();
     let runs = counted(results.runs.len(), "runs");
@@ -65,9 +65,6 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let reached = reached(results, &coverage.goals);
     let met = reached.iter().filter(|(_, count)| *count > 0).count();
     let _ = writeln!(text, "{met} of {} coverage goals reached", coverage.goals.len());
-    for (aim, _) in reached.iter().filter(|(_, count)| *count == 0) {
-        let _ = writeln!(text, "  never: {} ({})", aim.name, aim.meaning);
-    }
     text.push_str(&results.requests.summary(&coverage.requested));
     text.push_str(&results.obligations.listing(&coverage.rules).summary());
     let learned = results.last_new_coverage();
@@ -294,7 +291,7 @@ mod tests {
     fn goals_are_counted_and_those_never_reached_are_named() {
         let text = summary(&runs(), &coverage());
         let expected = "7200 seeds per core-hour\n1 of 3 runs repeated to check determinism\n\
-                        1 of 2 coverage goals reached\n  never: torn-tail (a tail was torn <off>)\n\
+                        1 of 2 coverage goals reached\n\
                         1 of 4 request outcomes covered\n\
                         no new coverage in the last 2 of 3 seeds\n";
         assert_eq!(text, expected);
@@ -311,7 +308,7 @@ mod tests {
         let goals = Vec::from(["a", "b", "c", "a+c"].map(str::to_owned));
         let runs =
             swept().into_iter().map(|run| SeedResult { goals: goals.clone(), ..run }).collect();
-        let lines = "1 of 3 pairs of states overlapped during writes\n  never: a+b, b+c\n";
+        let lines = "1 of 3 pairs of states overlapped during writes\n";
         assert!(summary(&runs, &coverage).contains(lines));
         assert_eq!(
             json(&runs, &coverage)["overlaps"],

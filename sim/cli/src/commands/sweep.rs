@@ -290,14 +290,16 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
         return code;
     }
     print!("{}", summary::short_table(runs, look.colours()));
+    let failures = summary::failures(runs, &shown(&conclusion.directory));
+    if !failures.is_empty() {
+        println!("\n{failures}");
+    }
     // The goals are those of generated scenarios. For others they are only in the HTML report.
     if runs.iter().any(|run| run.scenario == sweep::NAME) {
         print!("{}", swarm::summary(results, goals));
     }
     print!("{}{}", situations::text(runs), swarm::reach(results, goals));
-    let failures = summary::failures(runs, &shown(&conclusion.directory));
-    let gap = if failures.is_empty() { "" } else { "\n" };
-    println!("{gap}{failures}\n{}", output::index(conclusion).unwrap_or_default());
+    println!("\n{}", output::index(conclusion).unwrap_or_default());
     if let Some(worst) = summary::groups(runs).first().and_then(|group| group.runs.first()) {
         println!("{}", worst.command);
     }

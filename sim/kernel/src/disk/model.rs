@@ -1,7 +1,8 @@
 //! Describes a disk that works as it should: how long its syncs take, and what limits it.
 //!
 //! Such a disk is like a cloud volume below Linux's page cache. Reads and writes reach only the
-//! cache. A sync pays for the pages that were written, and syncs of different files overlap.
+//! cache. A sync takes a latency, plus the time to transfer the pages that were written. The
+//! latencies of different files overlap, but their pages share the device and take turns.
 
 use super::timing::OperationTime;
 use crate::seed::{Draw, Stream};
@@ -10,7 +11,10 @@ use crate::seed::{Draw, Stream};
 const PAGE_BYTES: u64 = 4_096;
 /// Adjacent pages are written in requests of up to this size, as on Amazon's EBS.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
-/// A disk that was idle may use the allowance of this much time at once.
+/// The latency of a sync is measured with small writes, so it includes the time for these bytes: a
+/// page of data and one of metadata.
+const SMALL_SYNC_BYTES: u64 = 2 * PAGE_BYTES;
+/// A disk that was idle may use the IOPS of this much time at once.
 const SLICE_NS: u64 = 100_000_000;
 
 /// The whole of a distribution, in the unit of `SyncTime::Percentiles`.
@@ -71,7 +75,8 @@ fn interpolate(points: &[(u32, u64)], share: u32) -> u64 {
 /// How a disk enforces its limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Throttling {
-    /// As a cloud volume does, with a token bucket: beyond the limit, each request waits a little.
+    /// As a cloud volume does. Bytes always take their time. For IOPS it has a token bucket, so
+    /// beyond that limit each request waits a little.
     #[default]
     Smooth,
     /// As Linux's `blk-throttle` does for a cgroup: once the allowance of a slice of 100 ms is used
@@ -94,6 +99,10 @@ pub struct DiskUsage {
     pub iops_ns: u64,
     /// The time in which its bandwidth allows the bytes so far.
     pub bandwidth_ns: u64,
+    /// Those bytes. They are counted only if the disk has a limit.
+    pub bytes: u64,
+    /// The syncs that have sent them.
+    pub syncs: u64,
 }
 
 /// A disk without faults. What is `None` is as on a good solid-state disk.
@@ -146,8 +155,12 @@ impl Writeback {
     /// A sync without pages of a file still sends a block of metadata.
     pub(super) const LEAST: Writeback = Writeback { requests: 0, bytes: PAGE_BYTES };
 
-    /// That of writes, each an offset and a length.
+    /// That of writes, each an offset and a length. If they begin a page, the file system also has
+    /// to record that this page is in use. An append within the last page needs no such metadata.
     pub(super) fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
+        let mut begins_page = false;
+        let writes =
+            writes.inspect(|(at, len)| begins_page |= at.next_multiple_of(PAGE_BYTES) < at + len);
         let pages = writes.map(|(at, len)| (at / PAGE_BYTES, (at + len).div_ceil(PAGE_BYTES)));
         let mut pages: Vec<(u64, u64)> = pages.collect();
         pages.sort_unstable();
@@ -158,7 +171,8 @@ impl Writeback {
         });
         let runs = || pages.iter().map(|(first, end)| (end - first) * PAGE_BYTES);
         let requests: u64 = runs().map(|bytes| bytes.div_ceil(REQUEST_BYTES_MAX)).sum();
-        Writeback { requests, bytes: runs().sum::<u64>() + Writeback::LEAST.bytes }
+        let metadata = if begins_page || pages.is_empty() { Writeback::LEAST.bytes } else { 0 };
+        Writeback { requests, bytes: runs().sum::<u64>() + metadata }
     }
 }
 
@@ -167,9 +181,13 @@ impl Writeback {
 pub(super) struct Throttle {
     /// When the device has earned what it has spent so far.
     paid_at: u64,
+    /// When it has transferred the bytes so far.
+    written_at: u64,
     /// See `DiskUsage`.
     pub iops_ns: u64,
     pub bandwidth_ns: u64,
+    pub bytes: u64,
+    pub syncs: u64,
 }
 
 impl Throttle {
@@ -182,14 +200,17 @@ impl Throttle {
         let bandwidth_ns = takes(sent.bytes, limits.bandwidth);
         self.iops_ns += iops_ns;
         self.bandwidth_ns += bandwidth_ns;
-        let cost = iops_ns.max(bandwidth_ns);
+        self.bytes += sent.bytes;
+        self.syncs += 1;
         match limits.throttle.unwrap_or_default() {
             Throttling::Smooth => {
-                self.paid_at = self.paid_at.max(now.saturating_sub(SLICE_NS)) + cost;
-                now.max(self.paid_at)
+                self.paid_at = self.paid_at.max(now.saturating_sub(SLICE_NS)) + iops_ns;
+                self.written_at = self.written_at.max(now) + bandwidth_ns;
+                let included_ns = takes(SMALL_SYNC_BYTES, limits.bandwidth);
+                now.max(self.paid_at).max(self.written_at.saturating_sub(included_ns))
             }
             Throttling::BlkThrottle => {
-                self.paid_at = self.paid_at.max(now - now % SLICE_NS) + cost;
+                self.paid_at = self.paid_at.max(now - now % SLICE_NS) + iops_ns.max(bandwidth_ns);
                 now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
             }
         }
@@ -210,6 +231,7 @@ mod tests {
             Writeback { requests: 1, bytes: 16_384 }
         );
         assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 2, bytes: 12_288 });
+        assert_eq!(of(&[(300, 300)]), Writeback { requests: 1, bytes: 4_096 });
         assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 4, bytes: 1_052_672 });
     }
 
@@ -228,6 +250,20 @@ mod tests {
         assert_eq!(waits_ms(None, Some(1)), [0, 0, 0, 450]);
         assert_eq!(waits_ms(Some(Throttling::BlkThrottle), Some(2)), [0, 100, 100, 1_000]);
         assert_eq!(waits_ms(Some(Throttling::BlkThrottle), None), [100, 100, 100, 1_600]);
+    }
+
+    #[test]
+    fn bytes_take_time_on_an_idle_disk_and_hold_up_the_sync_of_another_file() {
+        let limits = DiskModel { bandwidth: Some(100 << 20), ..DiskModel::default() };
+        let mut throttle = Throttle::default();
+        let mut waits_ms = |now_ms: u64, bytes| {
+            let sent = Writeback::of([(0, bytes)].into_iter());
+            throttle.admit(now_ms * 1_000_000, sent, &limits).div_ceil(1_000_000) - now_ms
+        };
+        assert_eq!(waits_ms(1_000, 2_300), 0);
+        assert_eq!(waits_ms(2_000, 1 << 20), 10);
+        assert_eq!(waits_ms(3_000, 8 << 20), 80);
+        assert_eq!(waits_ms(3_050, 2_300), 31);
     }
 
     #[test]

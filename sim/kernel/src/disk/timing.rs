@@ -239,8 +239,8 @@ impl Queue {
             .map(SyncTime::Between)
             .or(usual)
             .unwrap_or(SyncTime::Between(self.times.sync));
-        let Throttle { iops_ns, bandwidth_ns, .. } = self.throttle;
-        DiskUsage { sync_ns: sync.median_ns(), iops_ns, bandwidth_ns }
+        let Throttle { iops_ns, bandwidth_ns, bytes, syncs, .. } = self.throttle;
+        DiskUsage { sync_ns: sync.median_ns(), iops_ns, bandwidth_ns, bytes, syncs }
     }
 
     /// Queues an operation after the one that each other lane has in flight when it is issued. It

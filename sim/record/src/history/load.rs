@@ -66,6 +66,12 @@ pub struct HostUsage {
     pub iops_ns: u64,
     /// The time in which the disk's bandwidth allows the bytes so far.
     pub bandwidth_ns: u64,
+    /// Those bytes. They are counted only if the disk has a limit.
+    #[serde(default)]
+    pub bytes: u64,
+    /// The syncs that have sent them.
+    #[serde(default)]
+    pub syncs: u64,
     /// Its link to each of [`Usage::hosts`].
     pub links: Vec<LinkUsage>,
 }

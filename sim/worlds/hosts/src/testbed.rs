@@ -139,8 +139,9 @@ impl Testbed {
             };
             let links = ends().map(link).collect();
             let (cores, cpu_ns) = from.and_then(&computed).unwrap_or_default();
-            let DiskUsage { sync_ns, iops_ns, bandwidth_ns } = self.kernel.disk(host(from)).usage();
-            HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, links }
+            let DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs } =
+                self.kernel.disk(host(from)).usage();
+            HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, bytes, syncs, links }
         };
         ends().map(of_host).collect()
     }

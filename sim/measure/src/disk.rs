@@ -1,6 +1,13 @@
-//! Reads how long a real disk's syncs take, from fio's JSON or from a scrape of etcd's metrics.
+//! Reads what a real disk can do, from fio's JSON or from a scrape of etcd's metrics.
 
 use serde_json::Value;
+
+/// The options with which fio measures all that the model needs, in at most a minute. Its jobs
+/// imitate the WAL, sync large writes, and keep many small requests in flight.
+pub const FIO_OPTIONS: &str = "--output-format=json --unlink=1 --runtime=20 --stonewall \\
+  --name=wal --rw=write --fdatasync=1 --bs=2300 --size=22m \\
+  --name=large --rw=write --fdatasync=1 --bs=4m --size=512m \\
+  --name=iops --rw=randwrite --direct=1 --ioengine=libaio --iodepth=32 --size=128m --overwrite=1";
 
 /// The histogram of etcd that times single syncs. That of its database's commits times two, and
 /// the writes between them.
@@ -12,14 +19,18 @@ const SYNCS_MIN: u64 = 100;
 /// All of a distribution, in millionths.
 const ALL: f64 = 1e6;
 
-/// A measured distribution of sync times.
+/// The measurements of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Syncs {
-    /// How many were measured.
+    /// How many small syncs were timed.
     pub count: u64,
     /// Shares in millionths, each with the nanoseconds within which that share has ended, to three
     /// digits. The shares ascend strictly.
     pub percentiles: Vec<(u32, u64)>,
+    /// The bytes that large syncs have transferred in a second, if fio has run that job.
+    pub bandwidth: Option<u64>,
+    /// The write requests that it has served in a second, if fio has run that job.
+    pub iops: Option<u64>,
 }
 
 /// Reads the output of `fio --fdatasync=1 --output-format=json`, or a page of etcd's `/metrics`.
@@ -30,8 +41,9 @@ pub struct Syncs {
 pub fn read(text: &str) -> Result<Syncs, String> {
     // fio prints its notes and warnings before the JSON.
     let json = text.starts_with('{').then_some(0).or_else(|| text.find("\n{").map(|at| at + 1));
-    let (count, points) = match json {
-        Some(at) => of_fio(&text[at..])?,
+    let jobs = json.map(|at| jobs_of_fio(&text[at..])).transpose()?;
+    let (count, points) = match &jobs {
+        Some(jobs) => of_fio(jobs)?,
         None => of_metrics(text)?,
     };
     if count < SYNCS_MIN {
@@ -39,21 +51,37 @@ pub fn read(text: &str) -> Result<Syncs, String> {
     }
     let mut percentiles: Vec<(u32, u64)> = Vec::new();
     for (share, nanos) in points {
-        let unit = 10_u64.pow((nanos as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
         let share = (share * ALL).round() as u32;
-        let nanos = nanos as u64 / unit * unit;
+        let nanos = three_digits(nanos);
         match percentiles.last() {
             Some((last, _)) if *last >= share => {}
             last => percentiles.push((share, nanos.max(last.map_or(0, |it| it.1)))),
         }
     }
-    Ok(Syncs { count, percentiles })
+    let job = |name: &str| jobs.iter().flatten().find(|job| job["jobname"] == name);
+    let iops = job("iops").and_then(|job| job["write"]["iops"].as_f64()).filter(|it| *it >= 1.0);
+    let bandwidth = job("wal").zip(job("large")).and_then(bandwidth);
+    Ok(Syncs { count, percentiles, bandwidth, iops: iops.map(three_digits) })
+}
+
+fn three_digits(number: f64) -> u64 {
+    let unit = 10_u64.pow((number as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
+    number as u64 / unit * unit
+}
+
+/// The bytes per second that explain why the syncs of one job took longer than those of another, in
+/// whole megabytes. `None` if they did not, as on a file system in memory.
+fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
+    let mean_ns = |job: &Value| job["sync"]["lat_ns"]["mean"].as_f64();
+    let transfer_ns = Some(mean_ns(large)? - mean_ns(small)?).filter(|it| *it > 0.0)?;
+    let bytes = large["write"]["io_bytes"].as_f64()? / large["write"]["total_ios"].as_f64()?;
+    Some(((bytes * 1e9 / transfer_ns) as u64 >> 20).max(1) << 20)
 }
 
 /// The number of syncs, and shares from 0 to 1 with nanoseconds.
 type Points = (u64, Vec<(f64, f64)>);
 
-fn of_fio(json: &str) -> Result<Points, String> {
+fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     let mut reports = serde_json::Deserializer::from_str(json).into_iter::<Value>();
     let mut report = Value::Null;
     // With `--status-interval`, fio prints a report again and again. The last one is complete.
@@ -61,12 +89,19 @@ fn of_fio(json: &str) -> Result<Points, String> {
         report = next.map_err(|error| format!("it is not valid JSON: {error}"))?;
     }
     let jobs = report["jobs"].as_array().ok_or("it is JSON, but has no `jobs`, as fio's has")?;
+    Ok(jobs.clone())
+}
+
+fn of_fio(jobs: &[Value]) -> Result<Points, String> {
     // `sync.total_ios` is 0 under `--fdatasync`.
     let count = |job: &&Value| job["sync"]["lat_ns"]["N"].as_u64().unwrap_or(0);
-    let [job] = Vec::from_iter(jobs.iter().filter(|job| count(job) > 0))[..] else {
-        return Err("exactly one job must have timed syncs: run fio 3.5 or later with \
-                    `--fdatasync=1`, and with `--group_reporting` if there are several jobs"
-            .to_owned());
+    let small = jobs.iter().filter(|job| count(job) > 0 && job["jobname"] != "large");
+    let [job] = Vec::from_iter(small)[..] else {
+        return Err(
+            "exactly one job must have timed small syncs, with `--fdatasync=1`: run fio 3.5 \
+                    or later as `detsim bench disk` says"
+                .to_owned(),
+        );
     };
     let times = &job["sync"]["lat_ns"];
     let missing = "it has no percentiles of syncs: run fio without `--clat_percentiles=0`";
@@ -145,6 +180,20 @@ mod tests {
         let syncs = read(&format!("note: fio has something to say\n{FIO}")).unwrap();
         assert_eq!(Some(syncs.count), own["N"].as_u64());
         assert!((mean(&syncs) / own["mean"].as_f64().unwrap() - 1.0).abs() < 0.05, "{syncs:?}");
+    }
+
+    #[test]
+    fn the_bandwidth_explains_the_large_syncs_of_fio() {
+        let text = include_str!("../../../tests/fixtures/disks/fio-all.json");
+        let jobs = &serde_json::from_str::<Value>(text).unwrap()["jobs"];
+        let disk = read(text).unwrap();
+        let predicted_ns = mean(&disk) + 1e9 * f64::from(4 << 20) / disk.bandwidth.unwrap() as f64;
+        let ratios = [
+            predicted_ns / jobs[1]["sync"]["lat_ns"]["mean"].as_f64().unwrap(),
+            disk.iops.unwrap() as f64 / jobs[2]["write"]["iops"].as_f64().unwrap(),
+        ];
+        assert!(ratios.iter().all(|ratio| (ratio - 1.0).abs() < 0.05), "{ratios:?}");
+        assert_eq!(read(FIO).map(|small| (small.bandwidth, small.iops)), Ok((None, None)));
     }
 
     #[test]

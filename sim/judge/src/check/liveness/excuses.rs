@@ -9,7 +9,7 @@ use Exemption::{
     WatcherLimit,
 };
 use detsim_record::{
-    Call, ConcurrencyCall, Exemption, History, Operation, QuietPeriod, Rule, Waiver,
+    Call, ConcurrencyCall, Exemption, FaultKind, History, Operation, QuietPeriod, Rule, Waiver,
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
@@ -26,10 +26,11 @@ use crate::check::support::replay::compactions;
 type Excuse = fn(&Health<'_>, &Unmet<'_>) -> Option<Waiver>;
 
 /// The first row that applies is counted.
-const EXCUSES: [Excuse; 20] = [
+const EXCUSES: [Excuse; 21] = [
     impairment,
     impaired_leader,
     impaired_answer,
+    resting_watchers,
     lost_connection,
     dead_stream,
     slow_redial,
@@ -109,6 +110,23 @@ fn impaired_answer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health
         .excuse(member, unmet.needs, (invoked, completed))
         .filter(|_| unmet.rule == Rule::ExpiredLate)
+}
+
+/// After a round for the watchers that are behind, etcd rests for as long as that round took. So a
+/// fault that has frozen such a round delays a watch from a past revision for its length again.
+fn resting_watchers(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
+    let &Unmet { operation, from, until, allowed, .. } = unmet;
+    if !matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0) {
+        return None;
+    }
+    let allowed = allowed?;
+    let frozen = health.history.facts().faults.lasting.iter().find(|lasting| {
+        matches!(lasting.fault.kind, FaultKind::Hang | FaultKind::Pause)
+            && lasting.fault.members.contains(&operation.member)
+            && lasting.to <= from.after(allowed)
+            && until <= lasting.to.after(lasting.to.since(lasting.from) + allowed)
+    })?;
+    health.excuse(operation.member, Needs::Member, (frozen.from, frozen.to))
 }
 
 /// The client lost its connection while the request was open, and may not have been told. The

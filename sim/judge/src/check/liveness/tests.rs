@@ -84,6 +84,18 @@ fn two_batches_of_watchers_may_wait_for_twice_fourteen_rounds() {
 }
 
 #[test]
+fn a_pause_delays_a_watch_from_a_past_revision_for_its_length_again() {
+    check(Exemption::Paused, 44 * S, 48 * S, |script, at| {
+        script.nemesis_event(20 * S, 0, &[begins(1, FaultKind::Pause, 0)]);
+        script.nemesis_event(32 * S, 0, &[ends(1)]);
+        let watch = Call::Watch(Watch { start_revision: 1, ..Watch::default() });
+        let watch = script.invoke(40 * S, watch);
+        let created = WatchMessage { created: true, revision: 1, ..WatchMessage::default() };
+        script.watched(watch, at, created);
+    });
+}
+
+#[test]
 fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
     check(Exemption::CompactedObserver, 31 * S, 33 * S, |script, at| {
         let observe = ConcurrencyCall::Observe { name: Blob::default() };

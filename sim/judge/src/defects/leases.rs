@@ -89,6 +89,16 @@ impl<'a> Case<'a> {
             && faults.any(|fault| fault.fault.members.iter().any(|it| is_by(*it, fault)))
     }
 
+    /// Whether an empty entry was committed in the middle of a term, in place of a membership
+    /// change. Applying it renews all leases, even those that are already being revoked.
+    fn renewed_all_leases(&self, during: std::ops::RangeInclusive<Time>) -> bool {
+        self.run.internals.committed.array_windows().any(|[before, entry]| {
+            entry.command == Command::TermStart
+                && entry.term == before.term
+                && during.contains(&entry.at)
+        })
+    }
+
     /// The race of a keep-alive that explains why its lease has ended early, or is said to.
     pub fn lost_race(&self) -> Option<Race> {
         let cited = self.cited().next()?;
@@ -131,15 +141,12 @@ impl<'a> Case<'a> {
                         && (invoked.before(timeout)..=completed).contains(&transfer.invoked)
                 });
             let since = if hands_over { Time::ZERO } else { since };
-            let log = self
-                .run
-                .internals
-                .committed
-                .iter()
-                .filter(|it| (since..=completed).contains(&it.at));
+            let log = self.run.internals.committed.iter();
+            let log = log.filter(|it| (since..=completed).contains(&it.at));
             let saved = Vec::from_iter(log.filter_map(|it| Some((it.at, saved_ttl(it, id)?))));
             let has_waited = faults(FaultKind::Stall).any(|it| it.fault.members.iter().any(leads))
-                || saved.iter().any(|it| invoked <= it.0 && it.1 == 0);
+                || saved.iter().any(|it| invoked <= it.0 && it.1 == 0)
+                || self.renewed_all_leases(earliest.before(ttl)..=completed);
             // A new leader gives all leases their TTL and an election timeout. A keep-alive that is
             // sent after that has passed must be refused.
             let extension = Duration::from_millis(self.run.history.settings.election_timeout_ms);

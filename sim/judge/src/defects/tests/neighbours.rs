@@ -208,6 +208,14 @@ fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
         script
     };
     only_first("overtaken-renewal", ("3.7.5", "leases"), [stalled(0), stalled(1)]);
+    // So does an empty entry that is applied late, unless it begins a term.
+    let dropped = |term| {
+        let mut script = script(8, 8 * S, 10 * S);
+        script.internals.committed[1].command = Command::TermStart;
+        script.internals.committed[1..].iter_mut().for_each(|entry| entry.term = term);
+        script
+    };
+    only_first("overtaken-renewal", ("3.7.5", "leases"), [dropped(2), dropped(3)]);
     // The lease had expired before this keep-alive was sent, however recent the election.
     let mut late = script(8, 10 * S + S / 2, 11 * S - 1);
     late.nemesis_event(8 * S, 0, &[begins(0, FaultKind::Stall, 0)]);

@@ -81,7 +81,7 @@ pub fn poll(runner: &mut Runner<'_>) {
 /// Begins the audit of a member. A linearizable read comes first, so that the local ones are up to
 /// date too.
 pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
-    ask(runner, member, all_keys(0));
+    ask(runner, member, all_keys(0), Duration::ZERO);
 }
 
 /// Goes on with the audit to which a completed operation belongs, if any.
@@ -91,6 +91,8 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     }
     let operation = &runner.history.operations[op.0 as usize];
     let member = operation.member;
+    // A large response is followed by several like it, which share a connection.
+    let patience = operation.completed.since(operation.invoked) * 4;
     let Some(reply) = operation.reply() else {
         let process = runner
             .history
@@ -113,7 +115,7 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
             runner.cluster.select(|it| it.is_voter() && it.membership.generation == generation);
         let peer = peers.into_iter().find(|it| *it != member && runner.cluster.is_healthy(*it));
         for asked in [member].into_iter().chain(peer.filter(|_| is_hash)) {
-            ask(runner, asked, call.clone());
+            ask(runner, asked, call.clone(), patience);
         }
     }
 }
@@ -166,13 +168,14 @@ fn of_the_past(compacted: i64, newest: i64) -> Vec<Call> {
     revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
 }
 
-fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call) {
+fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Duration) {
     let host = &runner.cluster[member];
     // A script that damages a disk decides by itself whether a client is to see that.
     if !host.is_voter() || !host.is_up() || !host.disk.is_intact() {
         return;
     }
-    let timeout = Some(runner.time_limit(runner.traffic.timeout().max(runner.election() * 2)));
+    let usual = runner.time_limit(runner.traffic.timeout().max(runner.election() * 2));
+    let timeout = Some(usual.max(patience));
     let op = if let Call::Watch(_) = call {
         watches::open(runner, member, call, &WatchEnd::After(WATCH), timeout)
     } else {

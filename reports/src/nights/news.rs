@@ -3,7 +3,7 @@
 
 use detsim_record::words::{and, counted, seconds};
 use detsim_results::nights::{
-    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, SEEN_IN, failure_histories, test_title,
+    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, failure_histories, test_title,
 };
 
 use super::Report;
@@ -37,9 +37,9 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
         Some(Lapse::Unseen) => "Its mute is older than this failure, and does not count. ".into(),
         Some(Lapse::Returned) => "Its mute ended when it was resolved. ".into(),
         Some(Lapse::Further(statement)) => format!("Its mute does not cover `{statement}`. "),
-        Some(Lapse::Worse(statement, night)) => format!(
-            "Its mute covers the value of night {night}, but `{statement}` now misses by much more. "
-        ),
+        Some(Lapse::Worse(statement)) => {
+            format!("`{statement}` now misses by much more than when it was muted. ")
+        }
     };
     text += &failure.explanation;
     // A mute covers them all, so its author must see them all.
@@ -119,8 +119,7 @@ impl<'a> Report<'a> {
     /// failure is red.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
-        let night = self.tonight().number;
-        let lines = Vec::from_iter(red.map(|it| format!("{}  # {SEEN_IN}{night}", it.name)));
+        let lines = Vec::from_iter(red.map(|it| it.mute()));
         let (failures, these) = match lines.len() {
             0 => return None,
             1 => ("this failure no longer occurs", "it until then, add this line"),

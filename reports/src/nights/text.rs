@@ -99,7 +99,9 @@ impl Report<'_> {
         let patch = self.code.filter(|lines| lines.changed.is_some()).map(code::summary);
         text.extend(patch.map(|it| format.code(&Vec::from_iter(it.lines().map(str::to_owned)))));
         if format == Format::Markdown {
-            for (title, items) in [(LIMITS, limits), ("Coverage", vec![self.coverage()])] {
+            let lines = self.code.filter(|lines| lines.changed.is_none()).map(code::summary);
+            let coverage = [self.coverage()].into_iter().chain(lines).collect();
+            for (title, items) in [(LIMITS, limits), ("Coverage", coverage)] {
                 let folded = format!(
                     "\n<details><summary>{title}</summary>\n\n{}\n</details>\n",
                     format.items(&items)

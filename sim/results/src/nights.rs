@@ -19,7 +19,9 @@ pub const INTERRUPTED: &str = "the night was interrupted";
 /// How the name of a regression of performance begins.
 pub const REGRESSION: &str = "performance/regression";
 /// In the comment of a mute, this precedes the number of the night whose report has printed it.
-pub const SEEN_IN: &str = "seen in night ";
+const SEEN_IN: &str = "seen in night ";
+/// And this precedes the worst measured value, which must outlast the loss of the archive.
+const VALUE: &str = "with the value ";
 
 /// The results of one nightly run. A *test* is a scenario on a kind of server: `swarm`,
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.
@@ -274,8 +276,8 @@ pub enum Lapse<'a> {
     Returned,
     /// This statement fails too.
     Further(&'a str),
-    /// The value that this statement has measured is much worse than in that night.
-    Worse(&'a str, u64),
+    /// This statement has measured a much worse value.
+    Worse(&'a str),
 }
 
 /// A failure over all nights.
@@ -352,17 +354,27 @@ pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
     let reason = nights.last()?.reason(failure)?;
     let is_without = |night: &Night| night.reason(failure) != Some(reason);
     let written = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
-    let numbers = reason.split(SEEN_IN).skip(1).filter_map(|rest| {
-        rest.split(|character: char| !character.is_ascii_digit()).next()?.parse::<u64>().ok()
-    });
-    let named = numbers
-        .max()
-        .and_then(|number| nights[..written].iter().position(|it| it.number == number));
+    let is_named = |night: &Night| Some(night.number as i64) == number_after(reason, SEEN_IN);
+    let named = nights[..written].iter().position(is_named);
     let mut candidates = named.into_iter().chain((0..written).rev()).chain([written]);
     candidates.find(|index| nights[*index].failures.contains_key(failure))
 }
 
+/// The largest number that follows these words in a comment.
+fn number_after(comment: &str, words: &str) -> Option<i64> {
+    let is_other = |character: char| !character.is_ascii_digit() && character != '-';
+    comment.split(words).skip(1).filter_map(|rest| rest.split(is_other).next()?.parse().ok()).max()
+}
+
 impl<'a> FailureHistory<'a> {
+    /// The line that mutes the failure as it was in its last night.
+    pub fn mute(&self) -> String {
+        let worst = self.failure.expectations.values().max();
+        let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
+        let value = worst.map(|value| format!(", {VALUE}{value}")).unwrap_or_default();
+        format!("{}  # {SEEN_IN}{}{value}", self.name, self.last)
+    }
+
     fn state(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure has a night");
         match self.runs_missing(nights) {
@@ -391,15 +403,15 @@ impl<'a> FailureHistory<'a> {
         // The nights of version 0.2.0 have no values.
         let has_values = |index: &usize| of(index).is_some_and(|it| !it.expectations.is_empty());
         let index = (shown..nights.len()).find(has_values)?;
-        let night = nights[index].number;
+        let named = number_after(nights.last()?.reason(self.name)?, VALUE).unwrap_or(i64::MAX);
         let muted = &of(&index)?.expectations;
         self.failure.expectations.iter().find_map(|(statement, now)| match muted.get(statement) {
             None => Some(Lapse::Further(statement)),
-            // A value that is worse by half is more than the difference between seeds.
-            Some(then) if *now > then.saturating_add(then.abs() / 2) => {
-                Some(Lapse::Worse(statement, night))
+            Some(then) => {
+                // A value that is worse by half is more than the difference between seeds.
+                let then = named.min(*then);
+                (*now > then.saturating_add(then.abs() / 2)).then_some(Lapse::Worse(statement))
             }
-            Some(_) => None,
         })
     }
 

@@ -120,6 +120,16 @@ fn a_failure_of_few_seeds_is_retried_until_it_is_fixed() {
 }
 
 #[test]
+fn undecided_runs_are_a_warning_only_while_they_are_rare() {
+    let workdir = Workdir::new("night-undecided");
+    for (others, code, part) in [(149, 0, "had no verdict"), (1, 6, "New failure: undecided")] {
+        let until = format!("option until={{{}1ms}}", "1h|".repeat(others));
+        workdir.write("it.scenario", &format!("{until}\n{PASSES}"));
+        workdir.check("nightly it.scenario --seeds 1..300 --shrink 0s", code, &[part]);
+    }
+}
+
+#[test]
 fn a_shrunk_scenario_is_retried_only_while_the_users_file_is_unchanged() {
     let workdir = Workdir::new("night-shrunk");
     let scenario = |wiped| {

@@ -18,14 +18,22 @@ fn night(workdir: &Workdir, setup: (&str, u32), limits: &str, code: i32, parts: 
 fn a_muted_limit_hides_neither_a_much_worse_value_nor_a_later_limit() {
     let workdir = Workdir::new("night-limits");
     let limits = "expect p99 put < 20ms\nkill leader\nrun 3s\nexpect outage < 2500ms";
-    night(&workdir, ("15ms..16ms", 500), limits, 7, &["New failure: expect/latency"]);
+    let first = night(&workdir, ("15ms..16ms", 500), limits, 7, &["New failure: expect/latency"]);
     let muted = "expect/latency in load.scenario";
     workdir.write("detsim-muted.txt", muted);
     night(&workdir, ("15ms..16ms", 500), limits, 0, &["Night 2: green, 1 muted failure"]);
     let later = ["New failure: expect/outage", "Muted failures\n  expect/latency"];
     night(&workdir, ("15ms..16ms", 3_000), limits, 7, &later);
-    let worse = ["Worse failure: expect/latency", "Its mute covers the value of night 1"];
+    let worse = ["Worse failure: expect/latency", "than when it was muted"];
     night(&workdir, ("100ms..200ms", 500), limits, 7, &worse);
+
+    // The printed line has the value, so it needs no archive.
+    let line = first.lines().find(|line| line.contains("# seen in night 1")).unwrap();
+    workdir.write("detsim-muted.txt", line);
+    for (sync, code) in [("15ms..16ms", 0), ("100ms..200ms", 7)] {
+        std::fs::remove_dir_all(workdir.0.join("detsim-archive")).unwrap();
+        night(&workdir, (sync, 500), "expect p99 put < 20ms", code, &["Night 1: "]);
+    }
 }
 
 #[test]

@@ -91,18 +91,17 @@ fn scripts(
     failure: &Failure,
     recorder: &SweepRecorder,
 ) -> Option<Vec<Loaded>> {
+    if failure.verdict == Verdict::Undecided {
+        return None;
+    }
     let is_its = |name: &str| suite.choice.test(name) == failure.test;
     let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
     let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
     let Some(scenario) = suite.scenarios.iter().find(|it| is_its(&it.name)) else {
-        // A run that only fell short of the demands has left no plan.
         let has_plan = suite.generates && is_its(sweep::NAME) && !failure.plan.is_empty();
         let generated = plan.map(|script| Loaded::generated(script, context.registry));
         return has_plan.then(|| Vec::from_iter(generated));
     };
-    if failure.verdict == Verdict::Undecided {
-        return None;
-    }
     let mut scripts = vec![match scenario.is_generator() {
         true => scenario.drawn(suite.draw(scenario, failure.seed).script),
         false => scenario.clone(),

@@ -6,6 +6,7 @@ use std::path::Path;
 use detsim_campaign::Context;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::paths::shown;
+use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};
 use detsim_reports::sweep::swarm::{limits, reached, weak_profiles};
@@ -14,6 +15,9 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 use crate::sweep::{self, SweepRecorder};
+
+/// A night is red if more than one in so many runs of a test are undecided.
+const UNDECIDED_ONE_IN: u64 = 50;
 
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
@@ -66,7 +70,19 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
             (all.requested.requests.len() * all.requested.endings.len()) as u64,
         ),
     };
-    night.failures.extend(failures(recorder));
+    for (name, failure) in failures(recorder) {
+        // Like a skipped run, a rare undecided one shows no fault, and leaves its scenario tested.
+        let is_rare = failure.runs * UNDECIDED_ONE_IN <= night.runs_of(&failure.test);
+        if is_rare && name == failure_name(Verdict::Undecided.name(), &failure.test) {
+            let Failure { runs, explanation, command, .. } = failure;
+            let runs = counted(runs, "runs");
+            night
+                .remarks
+                .push(format!("{runs} had no verdict, such as `{command}`: {explanation}"));
+        } else {
+            night.failures.insert(name, failure);
+        }
+    }
 }
 
 /// A remark if the night's servers are not those with which its tests last ran: that may be why a

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use detsim_measure::WHOLE;
 use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
 use detsim_measure::statistics::{Difference, Estimate};
-use detsim_record::words::{and, counted, measured};
+use detsim_record::words::{and, counted};
 use detsim_record::{BudgetResult, Verdict};
 use detsim_results::tally::Tally;
+use maud::html;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{causes, interval, lines, notes, show};
+use super::layout::{Layout, Part};
+use super::{answer, causes, interval, plots, show};
 use crate::cells;
+use crate::render::html::address;
 use crate::render::table::{Cell, Column, Table};
 
 /// Names the layout of the JSON export.
@@ -21,6 +23,8 @@ const FORMAT: &str = "detsim bench 1";
 /// The results of a benchmark.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
+    /// Sentences on the speed that was fitted for the processor, if one was.
+    pub fit: Vec<String>,
     /// What was measured.
     pub subjects: Vec<Subject>,
     /// How those differ from each other, or from a baseline.
@@ -33,7 +37,7 @@ pub struct Report {
 #[derive(Clone, Debug)]
 pub struct Comparison {
     /// The titles of A and B.
-    pub(super) titles: [String; 2],
+    titles: [String; 2],
     changes: Vec<Change>,
     /// If A is a baseline: the share of its medians by which those of B may be worse.
     tolerance: Option<f64>,
@@ -149,7 +153,7 @@ impl Comparison {
         }
     }
 
-    pub(super) fn table(&self) -> Table {
+    fn table(&self) -> Table {
         let numbers = ["A", "95% interval", "B", "95% interval", "B/A"].map(Column::number);
         let mut table = Table::new(
             [Column::text("median")].into_iter().chain(numbers).chain([Column::text("")]),
@@ -200,10 +204,9 @@ fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
     [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
 }
 
-/// In how many runs each budget held, and what was measured in the worst run.
-pub(super) fn budgets(subject: &Subject) -> Table {
-    let mut table =
-        Table::new([Column::text("budget"), Column::text("result"), Column::text("measured")]);
+/// In how many runs each budget held, and what was measured in the worst run that broke it.
+fn budgets(subject: &Subject) -> Table {
+    let mut table = Table::new([Column::text("budget"), Column::text("result"), Column::text("")]);
     let all =
         || subject.runs.iter().flat_map(|run| run.budgets.iter().map(move |it| (run.seed, it)));
     let mut names: Vec<&str> = Vec::new();
@@ -220,51 +223,44 @@ pub(super) fn budgets(subject: &Subject) -> Table {
                 Cell::from(format!("broken {broken} of {} times", own.len())).class("verdict unmet")
             }
         };
+        let measured = (!shown.holds).then(|| format!("seed {seed}: {}", shown.measured));
         // That is how a script forbids all errors.
         let name = name.replace(" < 0%", " = 0");
-        table.row(cells![name, result, format!("seed {seed}: {}", shown.measured)]);
+        table.row(cells![name, result, measured.unwrap_or_default()]);
     }
     table
 }
 
-/// The requests of all runs together.
+/// The requests of each kind. Their figures are the medians of the runs.
 pub(super) fn requests(subject: &Subject) -> Table {
-    let numbers = ["count", "offered", "achieved", "mean", "p50", "p99", "p99.9", "max", "errors"]
-        .map(Column::number);
-    let mut table = Table::new([Column::text("request")].into_iter().chain(numbers));
+    let figures = [
+        ("achieved", "achieved_per_s", Unit::Rate),
+        ("mean", "mean_ns", Unit::Time),
+        ("p50", "p50_ns", Unit::Time),
+        ("p99", "p99_ns", Unit::Time),
+        ("p99.9", "p999_ns", Unit::Time),
+        ("max", "max_ns", Unit::Time),
+        ("errors", "errors_percent", Unit::Share),
+    ];
+    let first = format!("median of {}", counted(subject.samples("all.count").len(), "runs"));
+    let columns = figures.map(|(name, ..)| Column::number(name));
+    let mut table = Table::new([Column::text(first)].into_iter().chain(columns));
     let mut outages = Vec::new();
     for (index, (kind, requests)) in subject.requests.iter().enumerate() {
         // `write` and `all` may say nothing new.
         if subject.requests[..index].iter().any(|it| it.1 == *requests) {
             continue;
         }
-        // Only the writers are offered a rate, not the watchers.
-        let offered = requests.offered().filter(|_| *kind != "watch" && !subject.is_closed_loop);
-        let [offered, achieved] = [offered, requests.achieved()]
-            .map(|it| it.map_or("-".to_owned(), |it| show(Unit::Rate, it)));
-        let [p50, p99, p999, max] = [5_000, 9_900, 9_990, WHOLE]
-            .map(|it| requests.latencies.at(it).map(measured).unwrap_or_default());
-        let errors = show(Unit::Share, f64::from(requests.errors().unwrap_or(0)) / 100.0);
-        let mean = requests.latencies.mean().map_or("-".to_owned(), measured);
-        let count = requests.count();
-        table.row(cells![*kind, count, offered, achieved, mean, p50, p99, p999, max, errors]);
+        let medians = figures.map(|(_, key, unit)| {
+            subject.median(&format!("{kind}.{key}")).map_or("-".to_owned(), |it| show(unit, it))
+        });
+        table.row([Cell::from(*kind)].into_iter().chain(medians.map(Cell::from)));
         outages.push((*kind, subject.samples(&format!("{kind}.outage_ns"))));
     }
     outages.retain(|(_, runs)| !runs.is_empty());
     if outages.iter().flat_map(|(_, runs)| runs).any(|nanos| *nanos > 0.0) {
         let shown = outages.iter().map(|(kind, runs)| format!("{kind} {}", longest_outage(runs)));
         table.note(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
-    }
-    if subject.requests.is_empty() {
-        table.note("No request was measured.");
-    }
-    if let Some(error) = subject.runs.iter().find_map(|it| it.usual_error.as_ref()) {
-        table.note(format!("The most frequent error: {error}"));
-    }
-    if let Some((offered, achieved)) = subject.shortfall()
-        && subject.runs.iter().all(|run| run.ramp.is_empty())
-    {
-        table.note(format!("The cluster did not keep up: it served {achieved:.0} of {offered:.0} requests per second."));
     }
     table
 }
@@ -279,37 +275,8 @@ fn longest_outage(runs: &[f64]) -> String {
     }
 }
 
-/// The medians of the runs.
-pub(super) fn medians(subject: &Subject) -> Table {
-    let runs = counted(subject.runs.len(), "runs");
-    let reach = match subject.runs.len() {
-        ..2 => "",
-        2..6 => "(range)",
-        _ => "95% interval",
-    };
-    let mut table = Table::new([
-        Column::text(format!("of {runs}")),
-        Column::number("median"),
-        Column::number(reach),
-    ]);
-    for figure in &COMPARED {
-        if let Some(estimate) = subject
-            .estimate(figure.key)
-            .filter(|it| it.interval != (0.0, 0.0) || figure.key == SATURATION)
-        {
-            let [median, reach] = estimate_cells(figure, &estimate);
-            table.row(cells![figure.name, median, reach]);
-        }
-    }
-    let open = subject.runs.iter().filter(|it| it.is_outage_open).count();
-    if open > 0 {
-        table.note(format!("In {}, an outage was not over at the end.", counted(open, "runs")));
-    }
-    table
-}
-
 /// Sentences on etcd's standard alerts.
-pub(super) fn alerts(subject: &Subject) -> Vec<String> {
+fn alerts(subject: &Subject) -> Vec<String> {
     let scraped = Vec::from_iter(subject.runs.iter().filter_map(|run| run.alerts.as_ref()));
     let of_all = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
     let mut fired: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
@@ -335,17 +302,12 @@ pub(super) fn alerts(subject: &Subject) -> Vec<String> {
     {
         sentences.push(format!(
             "An outage of up to {} raised no alert ({}).",
-            measured(longest),
+            show(Unit::Time, longest as f64),
             of_all(silent.len())
         ));
     }
-    if sentences.is_empty() && !subject.runs.is_empty() {
-        let none = if scraped.is_empty() {
-            "Alerts are unknown: no metrics were scraped."
-        } else {
-            "None of etcd's standard alerts would fire."
-        };
-        sentences.push(none.to_owned());
+    if sentences.is_empty() && !scraped.is_empty() {
+        sentences.push("None of etcd's standard alerts would fire.".to_owned());
     }
     sentences
 }
@@ -398,33 +360,48 @@ fn estimate_json(estimate: &Estimate) -> Value {
 }
 
 impl Report {
+    fn layout(&self) -> Layout<'_> {
+        let heading = "The processor".to_owned();
+        let mut parts = vec![Part { heading, answer: self.fit.clone(), tables: Vec::new() }];
+        parts.extend(self.comparisons.iter().map(|comparison| {
+            let [a, b] = &comparison.titles;
+            Part {
+                heading: "B against A".to_owned(),
+                answer: vec![comparison.conclusion(), format!("A is {a}"), format!("B is {b}")],
+                tables: vec![comparison.table()],
+            }
+        }));
+        parts.extend(self.subjects.iter().map(|subject| Part {
+            heading: subject.title(),
+            answer: [answer::sentences(subject), alerts(subject)].concat(),
+            tables: [requests, causes::zones, causes::parts, budgets].map(|it| it(subject)).into(),
+        }));
+        Layout::new(parts, &self.subjects, &self.tally)
+    }
+
     /// For a terminal.
     pub fn text(&self) -> String {
-        let of_subject = |subject: &Subject| {
-            // A comparison has the medians already.
-            let medians = self.comparisons.is_empty().then(|| medians(subject));
-            let tables = [budgets(subject), requests(subject)]
-                .into_iter()
-                .chain(medians)
-                .chain([causes::zones(subject), causes::parts(subject)]);
-            let tables = Vec::from_iter(tables.filter(|it| !it.is_empty()).map(|it| it.text()));
-            let sentences = lines([causes::conclusions(subject), alerts(subject)].concat());
-            format!("{}\n\n{}{sentences}", subject.title(), tables.join("\n"))
+        self.layout().text()
+    }
+
+    /// The HTML report, which shows the command line.
+    pub fn page(&self, command: &str) -> String {
+        let plots = html! {
+            (plots::against_throughput(&self.subjects))
+            (plots::of_requests(&self.subjects, Subject::title))
+            section {
+                h2 { "Latency over time" }
+                p.rest { "Each line is the p99 latency of one seed, by when requests were due. Dashed lines are faults." }
+                @for subject in &self.subjects {
+                    h3 {
+                        (subject.title())
+                        @if let Some(page) = &subject.page { " · " a href=(address(page)) { "the first run in detail" } }
+                    }
+                    (plots::over_time(subject))
+                }
+            }
         };
-        let of_comparison = |comparison: &Comparison| {
-            format!(
-                "A is {}\nB is {}\n\n{}{}\n",
-                comparison.titles[0],
-                comparison.titles[1],
-                comparison.table().text(),
-                comparison.conclusion()
-            )
-        };
-        let parts =
-            self.subjects.iter().map(of_subject).chain(self.comparisons.iter().map(of_comparison));
-        let last =
-            [notes(&self.subjects), self.tally.lines()].into_iter().filter(|it| !it.is_empty());
-        Vec::from_iter(parts.chain(last.map(lines))).join("\n")
+        self.layout().page(command, &plots)
     }
 
     /// The figures of every run, their medians, and the comparisons. `null` stands for a request

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use detsim_measure::benchmark::{Run, Subject, Unit};
-use detsim_measure::resources::{PARTS, listed, saturated};
+use detsim_measure::benchmark::{Run, Subject, Unit, WRITTEN};
+use detsim_measure::resources::{PARTS, Utilization, listed};
 use detsim_measure::saturation::Saturation;
 use detsim_record::words::and;
 
@@ -13,6 +13,10 @@ use crate::render::table::{Cell, Column, Table};
 
 /// Zones whose means differ by less than this factor are equally good.
 const ALIKE: f64 = 1.1;
+/// A resource is saturated if it is busy for this share of the time.
+const SATURATED: f64 = 0.85;
+/// What relieves a busy processor.
+const CORES: &str = "more or faster cores";
 
 /// The medians for each zone of the leader, if there are several.
 pub(super) fn zones(subject: &Subject) -> Table {
@@ -24,86 +28,137 @@ pub(super) fn zones(subject: &Subject) -> Table {
         ("get.p99_ns", "get p99", Unit::Time),
         ("all.achieved_per_s", "achieved", Unit::Rate),
     ];
-    figures.retain(|(key, ..)| subject.estimate(key).is_some());
+    figures.retain(|(key, ..)| subject.median(key).is_some());
     let columns = figures.iter().map(|(_, name, _)| Column::number(*name));
     let mut table =
         Table::new([Column::text("leader in"), Column::number("runs")].into_iter().chain(columns));
     let zones = subject.by_zone();
-    if zones.len() < 2 {
-        return table;
-    }
-    for (zone, own) in &zones {
+    for (zone, own) in zones.iter().filter(|_| zones.len() > 1) {
         let medians = figures.iter().map(|&(key, _, unit)| {
-            own.estimate(key).map_or_else(String::new, |found| show(unit, found.median))
+            own.median(key).map_or_else(String::new, |median| show(unit, median))
         });
         let cells = [format!("zone {zone}"), own.runs.len().to_string()].into_iter().chain(medians);
-        table.row(Vec::from_iter(cells.map(Cell::from)));
+        table.row(cells.map(Cell::from));
     }
-
     table
 }
 
-/// The parts of the median write, from the median run of each zone of the leader.
-pub(super) fn parts(subject: &Subject) -> Table {
-    let columns = PARTS.into_iter().chain(["total"]).map(Column::number);
-    let mut table = Table::new([Column::text("median write")].into_iter().chain(columns));
+/// The percentages of the median write that its [`PARTS`] take, in the median run. `None` unless
+/// the load is steady and without faults.
+fn shares(subject: &Subject) -> Option<[f64; 4]> {
     let of_run = |run: &Run| {
-        PARTS
-            .iter()
-            .map(|part| *run.figures.get(&format!("write.{part}_ns"))?)
-            .collect::<Option<Vec<f64>>>()
+        let parts = PARTS.map(|part| run.figures.get(&format!("write.{part}_ns")).copied());
+        let [network, disk, computing, waiting] = parts.map(Option::flatten);
+        Some([network?, disk?, computing?, waiting?])
     };
-    for (zone, own) in subject.by_zone() {
-        let steady = own.runs.iter().filter(|run| run.ramp.is_empty() && run.marks.is_empty());
-        let mut runs = Vec::from_iter(steady.filter_map(of_run));
-        runs.sort_by_key(|parts| parts.iter().sum::<f64>() as u64);
-        let Some(parts) = runs.get(runs.len() / 2) else { continue };
-        let name =
-            if zone.is_empty() { "estimated".to_owned() } else { format!("leader in {zone}") };
-        let times = parts.iter().copied().chain([parts.iter().sum()]);
-        let times =
-            times.map(|time| if time == 0.0 { "-".to_owned() } else { show(Unit::Time, time) });
-        table.row(Vec::from_iter([name].into_iter().chain(times).map(Cell::from)));
+    let steady = subject.runs.iter().filter(|run| run.ramp.is_empty() && run.marks.is_empty());
+    let mut runs = Vec::from_iter(steady.filter_map(of_run));
+    runs.sort_by_key(|parts| parts.iter().sum::<f64>() as u64);
+    let parts = runs.get(runs.len() / 2)?;
+    Some(parts.map(|part| (100.0 * part / parts.iter().sum::<f64>()).round()))
+}
+
+/// A row with those percentages.
+pub(super) fn parts(subject: &Subject) -> Table {
+    let columns = PARTS.map(Column::number);
+    let mut table = Table::new([Column::text("parts of")].into_iter().chain(columns));
+    if let Some(shares) = shares(subject) {
+        let shares = shares.map(|share| show(Unit::Share, share));
+        table.row(["the median write".to_owned()].into_iter().chain(shares).map(Cell::from));
     }
     table
 }
 
-/// What the figures come to: where the leader should be, and what saturates.
-pub(super) fn conclusions(subject: &Subject) -> Vec<String> {
-    let zones = subject.by_zone();
-    let advice = advice(&zones, "write").or_else(|| advice(&zones, "get"));
-    advice.filter(|_| zones.len() > 1).into_iter().chain(saturation(subject)).collect()
+/// Sentences on what limits a steady load, and on the change that helps most.
+pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
+    const NETWORK: &str =
+        "The most useful change is shorter round trips to the leader and its quorum.";
+    let mut loads = subject.runs.iter().filter_map(|run| run.utilizations.as_deref()).peekable();
+    loads.peek()?;
+    let saturated = loads.find_map(saturated);
+    let Some([network, disk, computing, waiting]) = shares(subject) else {
+        let only_reads = subject.requests_of("write").is_none() && subject.busy("CPU") < 0.5;
+        return saturated
+            .or(only_reads.then(|| format!("The bottleneck is the network. {NETWORK}")));
+    };
+    // A disk can use all its IOPS, and still add little to a long round trip.
+    if network >= disk.max(computing) + waiting {
+        return Some(format!(
+            "The bottleneck is the network: round trips take {network}% of the median write. {NETWORK}"
+        ));
+    }
+    saturated.or_else(|| {
+        // A write waits for earlier ones at the disk or the processor, mostly at the busier one.
+        let syncing = subject.median("write.disk_ns")? * subject.median(WRITTEN[1])? / 1e9;
+        let disk_change = match subject.busy("disk bandwidth") > syncing / 2.0 {
+            true => "more disk bandwidth",
+            false => "a disk that syncs faster",
+        };
+        let (resource, share, change) = match subject.busy("CPU") / syncing {
+            ..0.5 => ("the disk", disk, disk_change.to_owned()),
+            2.0.. => ("the processor", computing, CORES.to_owned()),
+            _ => (
+                "the disk with the processor",
+                disk + computing,
+                format!("{disk_change}, or {CORES}"),
+            ),
+        };
+        Some(format!(
+            "The bottleneck is {resource}: the median write spends {share}% of its time there, and \
+             {waiting}% behind other requests. The most useful change is {change}."
+        ))
+    })
 }
 
-/// Sentences on the saturation point of each run, or else on a resource that the load saturates.
-fn saturation(subject: &Subject) -> Vec<String> {
-    let of_ramp = |run: &Run| {
-        let found = match run.saturation? {
-            Saturation::Above(rate) => {
-                return Some(format!(
-                    "A constant {rate}/s holds, so saturation is above the ramp."
-                ));
+/// Names the saturated resources and what relieves the busiest. `None` if none is saturated.
+fn saturated(all: &[Utilization]) -> Option<String> {
+    let count = all.partition_point(|one| one.share >= SATURATED);
+    let change = match all[..count].first()?.resource {
+        "CPU" => CORES.to_owned(),
+        "TCP window" => "shorter round trips, or more connections".to_owned(),
+        limit => format!("more {limit}"),
+    };
+    Some(format!(
+        "The load saturates {}. The most useful change is {change}.",
+        listed(&all[..count])
+    ))
+}
+
+/// Sentences on the saturation point of each run that has a ramp.
+pub(super) fn saturation(subject: &Subject) -> Vec<String> {
+    let rate = |rate: u64| show(Unit::Rate, rate as f64);
+    let mut sentences = Vec::new();
+    for run in &subject.runs {
+        let found = match run.saturation {
+            None => continue,
+            Some(Saturation::Above(holds)) => {
+                let holds = rate(holds);
+                sentences
+                    .push(format!("A constant {holds} holds, so saturation is above the ramp."));
+                continue;
             }
-            Saturation::Below(rate) => {
-                format!("the backlog keeps growing even at a constant {rate}/s")
+            Some(Saturation::Below(grows)) => {
+                format!("below the ramp: the backlog keeps growing even at {}", rate(grows))
             }
-            Saturation::Between(holds, grows) => {
-                format!("a constant {holds}/s holds, and at {grows}/s the backlog keeps growing")
+            Some(Saturation::Between(holds, grows)) => {
+                format!(
+                    "at {}, where the backlog keeps growing. {} holds",
+                    rate(grows),
+                    rate(holds)
+                )
             }
         };
         let zone = run.leader_zone.iter().map(|zone| format!("the leader in zone {zone}"));
-        let which = and(Vec::from_iter([format!("Seed {}", run.seed)].into_iter().chain(zone)));
-        Some(format!("{which}: {found}.\n  {}", bottleneck(run)))
-    };
-    let mut sentences = Vec::from_iter(subject.runs.iter().filter_map(of_ramp));
-    sentences.dedup();
-    if sentences.is_empty() {
-        sentences.extend(subject.runs.iter().find_map(|run| saturated(run.utilizations.as_ref()?)));
+        let which = and(Vec::from_iter([format!("seed {}", run.seed)].into_iter().chain(zone)));
+        sentences.push(format!("With {which}, the cluster saturates {found}."));
+        sentences.push(limit(run));
     }
+    sentences.dedup();
     sentences
 }
 
-fn bottleneck(run: &Run) -> String {
+/// What limits a run at its saturation point.
+fn limit(run: &Run) -> String {
     let Some(all) = &run.utilizations else {
         return "Which resource saturates is known only in a simulation.".to_owned();
     };
@@ -120,12 +175,17 @@ fn bottleneck(run: &Run) -> String {
     })
 }
 
+/// Where the leader should be, if the runs have tried several zones.
+pub(super) fn placement(subject: &Subject) -> Option<String> {
+    let zones = Some(subject.by_zone()).filter(|zones| zones.len() > 1)?;
+    advice(&zones, "write").or_else(|| advice(&zones, "get"))
+}
+
 /// Where the leader should be for a kind of request; `None` if there was no such request.
 /// Latencies have a peak for each zone, between which a median would jump.
 fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
-    let means = zones
-        .iter()
-        .map(|(zone, own)| Some((own.estimate(&format!("{kind}.mean_ns"))?.median, *zone)));
+    let means =
+        zones.iter().map(|(zone, own)| Some((own.median(&format!("{kind}.mean_ns"))?, *zone)));
     let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
     let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
     let &(worst, avoided) = means.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;

@@ -1,42 +1,41 @@
 //! The reports of the commands that measure: `bench` and `bench process`.
 
+mod answer;
 pub mod bench;
 mod causes;
-mod page;
+mod layout;
 mod plots;
 mod recovery;
 pub mod servers;
 pub mod sizing;
 
-use detsim_measure::benchmark::{Subject, Unit};
+use detsim_measure::benchmark::Unit;
 use detsim_measure::statistics::Estimate;
 use detsim_record::words::measured;
 
-const STYLE: &str =
-    concat!(include_str!("../render/page.css"), include_str!("../render/measured.css"));
+const STYLE: &str = concat!(
+    include_str!("../render/page.css"),
+    include_str!("../render/verdict.css"),
+    include_str!("../render/measured.css")
+);
 
-/// A figure with its unit.
+/// A number with two significant digits. A prediction is never more accurate than that.
+fn rounded(value: f64) -> f64 {
+    format!("{value:.1e}").parse().unwrap_or(value)
+}
+
+/// A figure with its unit, to two significant digits.
 pub(crate) fn show(unit: Unit, value: f64) -> String {
+    let value = rounded(value);
     match unit {
         Unit::Time => measured(value as u64),
         Unit::Rate if value.is_infinite() => "above the ramp".to_owned(),
-        Unit::Rate => format!("{value:.0}/s"),
-        Unit::Share => format!("{}%", (value * 100.0).round() / 100.0),
+        Unit::Rate => format!("{value}/s"),
+        Unit::Share => format!("{value}%"),
     }
 }
 
 /// `1ms to 2ms`.
 fn interval(estimate: &Estimate, show: &dyn Fn(f64) -> String) -> String {
     format!("{} to {}", show(estimate.interval.0), show(estimate.interval.1))
-}
-
-/// The notes of all subjects, each once.
-fn notes(subjects: &[Subject]) -> Vec<String> {
-    let mut all = Subject::default();
-    subjects.iter().flat_map(|it| &it.notes).for_each(|note| all.note(note.clone()));
-    all.notes
-}
-
-fn lines(lines: Vec<String>) -> String {
-    lines.into_iter().map(|line| line + "\n").collect()
 }

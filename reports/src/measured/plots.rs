@@ -27,8 +27,11 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     };
     let scale = Scale::up_to_mark(least, most);
     let never = all().any(|it| it == NEVER).then_some(NEVER);
+    // The labels of faults need the space at the top.
+    let top = if plot.events.is_empty() { 1.0 } else { 0.92 };
+    let answered_top = if never.is_some() { top - 0.1 } else { top };
     let height =
-        |latency: u64| if latency == NEVER { 0.88 } else { 0.76 * scale.position(latency) };
+        |latency: u64| if latency == NEVER { top } else { answered_top * scale.position(latency) };
     let y_labels = never
         .into_iter()
         .chain(scale.marks())
@@ -93,11 +96,13 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
             subjects.iter().filter_map(|it| Some((name(it), &it.requests_of(kind)?.latencies))),
         )
     };
-    html! {
+    html! { section {
+        h2 { "Latency by percentile" }
+        p.rest { "The requests of all seeds count together. The axis of latency is logarithmic." }
         @for (curves, heading) in kinds.map(|it| (of_kind(it.0), it.1)) {
             @if !curves.is_empty() { h3 { (heading) } (percentiles(&curves)) }
         }
-    }
+    } }
 }
 
 /// The steps of a subject's ramp, or its whole load as one step. Each is the median of the seeds.

@@ -13,10 +13,10 @@ use detsim_results::tally::Tally;
 use maud::html;
 use serde_json::json;
 
+use super::layout::{Layout, Part};
 use super::recovery::{Recovery, cost, elections};
-use super::{STYLE, bench, interval, lines, notes, plots, show};
+use super::{answer, bench, interval, plots, rounded, show};
 use crate::cells;
-use crate::render::html::document;
 use crate::render::table::{Column, Table};
 
 /// The figures of a run without faults.
@@ -214,7 +214,8 @@ impl Report {
             .iter()
             .flat_map(Fault::names)
             .map(|it| (it, show_outage as fn(f64) -> String));
-        let costs = COSTS.map(|it| (it.to_owned(), (|it| format!("{it:.2}")) as fn(f64) -> String));
+        let costs =
+            COSTS.map(|it| (it.to_owned(), (|it| rounded(it).to_string()) as fn(f64) -> String));
         for (name, show) in outages.chain(costs) {
             let samples = subject.samples(&name);
             let Some(estimate) = Estimate::of(&samples) else { continue };
@@ -224,26 +225,30 @@ impl Report {
             table.row(cells![name, samples.len() as u64, show(estimate.median), reach, show(max)]);
         }
         table.note(describe_elections(subject));
+        table.note(LEGEND);
         table
     }
 
-    /// The tables of each setting, for a terminal.
+    fn layout(&self) -> Layout<'_> {
+        let heading = "Advice".to_owned();
+        let mut parts = vec![Part { heading, answer: self.advice(), tables: Vec::new() }];
+        for (setting, subject) in self.subjects.iter().enumerate() {
+            let outage = self.outage(setting).map(|outage| {
+                let fault = &self.faults[0].description;
+                format!("After {fault}, the median write outage is {}.", show_outage(outage.median))
+            });
+            parts.push(Part {
+                heading: format!("{}: {}", subject.variant, subject.source()),
+                answer: outage.into_iter().chain(answer::sentences(subject)).collect(),
+                tables: vec![bench::requests(subject), self.table(subject)],
+            });
+        }
+        Layout::new(parts, &self.subjects, &self.tally)
+    }
+
+    /// For a terminal.
     pub fn text(&self) -> String {
-        let part = |subject: &Subject| {
-            format!(
-                "{}: {}\n{}{}",
-                subject.variant,
-                subject.source(),
-                bench::requests(subject).text(),
-                self.table(subject).text()
-            )
-        };
-        let mut parts: Vec<String> = self.subjects.iter().map(part).collect();
-        parts.push(format!("{LEGEND}\n{}", lines(notes(&self.subjects))));
-        parts.extend(
-            [self.tally.lines(), self.advice()].into_iter().filter(|it| !it.is_empty()).map(lines),
-        );
-        parts.join("\n")
+        self.layout().text()
     }
 
     /// The advice, and the figures of every run.
@@ -251,7 +256,7 @@ impl Report {
         format!("{:#}\n", json!({"advice": self.advice(), "subjects": self.subjects}))
     }
 
-    /// The page: the advice, the tables of each setting, and the distribution of each figure.
+    /// The HTML report, with the distribution of each figure.
     pub fn page(&self, command: &str) -> String {
         let curves = |name: &str| {
             let samples = |subject: &Subject| {
@@ -263,28 +268,13 @@ impl Report {
             ))
         };
         let outages = self.faults.iter().flat_map(Fault::names).map(|name| (curves(&name), name));
-        let body = html! {
-            header { h1 { "detsim bench --outages" } p.command { code { (command) } } }
-            main {
-                @for advice in self.advice() { p.advice { (advice) } }
-                @for subject in &self.subjects {
-                    section.summary {
-                        h2 { (subject.variant) ": " (subject.source()) }
-                        (bench::requests(subject)) (self.table(subject))
-                    }
-                }
-                p.rest { (LEGEND) " " (notes(&self.subjects).join(" ")) }
-                section {
-                    h2 { "Percentiles" }
-                    (plots::of_requests(&self.subjects, |it| it.variant.clone()))
-                    @for (curves, name) in outages.filter(|it| !it.0.0.is_empty()) {
-                        details { summary { (name) } (curves) }
-                    }
-                }
-                (crate::summary::tally_section(&self.tally, &[]))
+        let plots = html! {
+            (plots::of_requests(&self.subjects, |it| it.variant.clone()))
+            @for (curves, name) in outages.filter(|it| !it.0.0.is_empty()) {
+                details { summary { (name) } (curves) }
             }
         };
-        document("detsim bench --outages", STYLE, &body)
+        self.layout().page(command, &plots)
     }
 }
 
@@ -353,7 +343,7 @@ mod tests {
         assert!(
             Vec::from_iter(line.split_whitespace())
                 .join(" ")
-                .ends_with("10 505ms 502ms to 509ms never"),
+                .ends_with("10 500ms 500ms to 510ms never"),
             "{line}"
         );
         assert_eq!(page.matches("<polyline").count(), 2);

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 /// The plot's size, and the margins for axis labels.
-const SIZE: (f64, f64) = (1_000.0, 170.0);
+const SIZE: (f64, f64) = (1_000.0, 220.0);
 const MARGIN: (f64, f64) = (52.0, 22.0);
 const TOP: f64 = 8.0;
 /// The most that a character of a label takes, in width and height.
@@ -205,7 +205,7 @@ mod tests {
             events: Vec::new(),
         };
         let svg = plot.svg().into_string();
-        assert!(svg.contains("points=\"52.0,148.0 992.0,8.0\""), "{svg}");
+        assert!(svg.contains("points=\"52.0,198.0 992.0,8.0\""), "{svg}");
         assert!(svg.contains(">1 s<") && !svg.contains(">2 s<"), "it would overprint");
         assert_eq!(svg.matches("<circle").count(), 1);
         assert!(svg.contains("</i>&lt;b&gt; </p>") && !svg.contains("<b>"));

@@ -12,6 +12,9 @@ use detsim_campaign::paths::shown;
 
 use crate::settings::{self, ANY, Legal};
 
+/// The bytes per second of a disk, unless the user says otherwise. Amazon's gp3 volumes have this.
+pub(crate) const USUAL_BANDWIDTH: u64 = 125 << 20;
+
 /// What a sync takes unless an option says otherwise.
 const USUAL_SYNC: (Duration, Duration) = (Duration::from_micros(300), Duration::from_micros(1_500));
 
@@ -28,7 +31,7 @@ pub struct Disk {
     /// The least and the greatest latency of a sync.
     pub sync: Option<(Duration, Duration)>,
     /// The limits of the statement `disk ... usual`, such as `iops=3000`. A word that is no such
-    /// setting names a file for [`read_syncs`].
+    /// setting names a file for [`read_disk`].
     pub settings: Vec<String>,
 }
 
@@ -37,25 +40,27 @@ impl Disk {
     pub(crate) fn model(&self, tail: Option<u32>) -> Result<DiskModel, Usage> {
         let wrong = |why: &str| Err(Usage(format!("--disk: {why}")));
         let (file, limits) = settings::read("--disk", &self.settings, &LIMITS)?;
-        let sync = match file {
-            Some(_) if self.sync.is_some() => return wrong("give either a file or --sync"),
-            Some(file) => Some(SyncTime::Percentiles(read_syncs(Path::new(file))?.percentiles)),
-            None => self.sync.or(tail.map(|_| USUAL_SYNC)).map(|(low, high)| {
+        if file.is_some() && self.sync.is_some() {
+            return wrong("give either a file or --sync");
+        }
+        let measured = file.map(|file| read_disk(Path::new(file))).transpose()?;
+        let sync =
+            self.sync.or(tail.filter(|_| file.is_none()).map(|_| USUAL_SYNC)).map(|(low, high)| {
                 SyncTime::Between(OperationTime {
                     min_ns: low.as_nanos() as u64,
                     max_ns: high.as_nanos() as u64,
                     tail_per_10k: tail.unwrap_or(0),
                     ns_per_kib: 0,
                 })
-            }),
-        };
-        let model = DiskModel {
+            });
+        let given = DiskModel {
             sync,
             bandwidth: limits.number("bandwidth"),
             iops: limits.number("iops"),
             throttle: limits.words("throttle").first().and_then(|it| meant(&Throttling::WORDS, it)),
             requests_per_sync: limits.number("requests-per-sync"),
         };
+        let model = given.over(&measured.unwrap_or_default());
         if model.throttle.is_some() && model.iops.or(model.bandwidth).is_none() {
             return wrong("`throttle=` needs `iops=` or `bandwidth=`");
         }
@@ -71,9 +76,13 @@ impl Disk {
 /// # Errors
 ///
 /// If the file is neither fio's JSON nor a page of etcd's metrics.
-pub fn read_syncs(file: &Path) -> Result<Syncs, Usage> {
+pub fn read_disk(file: &Path) -> Result<DiskModel, Usage> {
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-    text.and_then(|text| disk::read(&text)).map_err(|why| Usage(format!("{}: {why}", shown(file))))
+    let read = text.and_then(|text| disk::read(&text));
+    let Syncs { percentiles, bandwidth, iops, .. } =
+        read.map_err(|why| Usage(format!("{}: {why}", shown(file))))?;
+    let sync = Some(SyncTime::Percentiles(percentiles));
+    Ok(DiskModel { sync, bandwidth, iops, ..DiskModel::default() })
 }
 
 /// The statement that gives all members such a disk; `None` if the model says nothing.

@@ -36,6 +36,9 @@ pub struct Figure {
 /// The key of the saturation point.
 pub const SATURATION: &str = "saturation_per_s";
 
+/// The keys of the bytes and of the syncs that the busiest disk gets in a second.
+pub const WRITTEN: [&str; 2] = ["disk.bytes_per_s", "disk.syncs_per_s"];
+
 /// The figures that get intervals, and that are compared. Each further one makes all tests weaker.
 pub const COMPARED: [Figure; 10] = {
     const fn figure(key: &'static str, name: &'static str, unit: Unit) -> Figure {
@@ -132,7 +135,8 @@ impl Run {
             ];
             plain.into_iter().filter(|it| it.1.is_some()).for_each(|(name, it)| _ = add(name, it));
         }
-        let is_notable = |outage: &Outage| outage.lasts >= Outage::NOTABLE;
+        let is_notable =
+            |outage: &Outage| measurement.is_disturbed && outage.lasts >= Outage::NOTABLE;
         let nanos = |outage| if is_notable(&outage) { outage.lasts.as_nanos() as f64 } else { 0.0 };
         let longest = measurement.outage.map(|summary| summary.longest);
         for (kind, summary) in &measurement.outages {
@@ -144,6 +148,9 @@ impl Run {
         figures.extend(longest.map(|outage| ("outage_ns".to_owned(), Some(nanos(outage)))));
         for (name, nanos) in PARTS.iter().zip(measurement.parts.into_iter().flatten()) {
             figures.insert(format!("write.{name}_ns"), Some(nanos as f64));
+        }
+        for (key, rate) in WRITTEN.into_iter().zip(measurement.written.into_iter().flatten()) {
+            figures.insert(key.to_owned(), Some(rate));
         }
         Run {
             seed,
@@ -199,6 +206,9 @@ pub struct Subject {
     pub requests: Vec<(&'static str, Requests)>,
     /// What a reader must know about these figures, in sentences.
     pub notes: Vec<String>,
+    /// Why the first run that has failed says little about performance, or what it could not find.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
     /// The page of one of its runs, relative to the report's folder.
     #[serde(skip)]
     pub page: Option<String>,
@@ -236,7 +246,7 @@ impl Subject {
     /// The offered and the achieved rate, if the cluster has not kept up.
     pub fn shortfall(&self) -> Option<(f64, f64)> {
         let all = self.requests_of("all").filter(|it| it.falls_short() && !self.is_closed_loop)?;
-        all.offered().zip(all.achieved())
+        all.offered().and(self.median("all.offered_per_s")).zip(self.median("all.achieved_per_s"))
     }
 
     /// Adds a run.
@@ -269,9 +279,20 @@ impl Subject {
         samples.map(|it| it.unwrap_or(f64::INFINITY)).collect()
     }
 
+    /// The largest share of the time for which a kind of resource, such as `CPU`, was busy.
+    pub fn busy(&self, resource: &str) -> f64 {
+        let all = self.runs.iter().flat_map(|run| run.utilizations.iter().flatten());
+        all.filter(|it| it.resource == resource).map(|it| it.share).fold(0.0, f64::max)
+    }
+
     /// The median of a figure, with its interval.
     pub fn estimate(&self, key: &str) -> Option<Estimate> {
         Estimate::of(&self.samples(key))
+    }
+
+    /// The median of a figure over the runs. Every report shows this as the figure's value.
+    pub fn median(&self, key: &str) -> Option<f64> {
+        Some(self.estimate(key)?.median)
     }
 }
 

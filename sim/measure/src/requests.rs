@@ -117,6 +117,11 @@ pub struct Measurement {
     pub utilizations: Option<Vec<Utilization>>,
     /// See [`crate::resources::split`].
     pub parts: Option<[u64; 4]>,
+    /// See [`crate::resources::written`].
+    pub written: Option<[f64; 2]>,
+    /// Whether the period had a fault, an operator's request or a failed request. Otherwise a wait
+    /// is latency, and no outage.
+    pub is_disturbed: bool,
 }
 
 #[cfg(test)]

@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 
 use detsim_record::{HostUsage, MemberIndex, MemberName, Usage, words};
 
-/// A resource is saturated if it is busy for this share of the time.
-const SATURATED: f64 = 0.85;
-
 /// For what share of a period one resource was busy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Utilization {
@@ -50,17 +47,23 @@ pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<U
     all
 }
 
-/// Names the saturated ones of [`utilizations`], in a sentence. `None` if none is.
-pub fn saturated(all: &[Utilization]) -> Option<String> {
-    let count = all.partition_point(|one| one.share >= SATURATED);
-    (count > 0).then(|| format!("The load saturates {}.", listed(&all[..count])))
-}
-
 /// `the CPU of n1 (97% busy) and the disk IOPS of n2 (20% busy)`.
 pub fn listed(all: &[Utilization]) -> String {
     words::and(Vec::from_iter(all.iter().map(|Utilization { resource, place, share }| {
         format!("the {resource} {place} ({:.0}% busy)", 100.0 * share)
     })))
+}
+
+/// The bytes and the syncs that the busiest disk wrote in a second. `None` if none were counted.
+pub fn written([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
+    let period_ns = last.at.since(first.at).as_nanos() as u64;
+    let disks = first.hosts.iter().zip(&last.hosts).map(|(before, after)| {
+        // A disk that is behind needs longer than the period for what it got.
+        let took_ns = period_ns.max(after.bandwidth_ns.saturating_sub(before.bandwidth_ns));
+        let counts = [(before.bytes, after.bytes), (before.syncs, after.syncs)];
+        counts.map(|(before, after)| 1e9 * after.saturating_sub(before) as f64 / took_ns as f64)
+    });
+    disks.filter(|[bytes, _]| *bytes > 0.0).max_by_key(|[bytes, _]| *bytes as u64)
 }
 
 /// The names of the parts of a write's latency.
@@ -71,8 +74,8 @@ pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 ///
 /// The network's part is the round trips from the client to its member, from there to the leader,
 /// and from there to the last voter of the quickest quorum. The disk's part is one sync of that
-/// voter or the leader, whichever is slower. Computing is the CPU time that these two spent for
-/// each request. Waiting is the rest.
+/// voter or the leader, whichever is slower, with the mean bytes of a sync. Computing is the CPU
+/// time that these two spent for each request. Waiting is the rest.
 ///
 /// `None` unless both readings have the same leader.
 pub fn split(
@@ -95,7 +98,12 @@ pub fn split(
         to_leader.sum::<u64>().checked_div(vias.len() as u64)? + round_trip(leader, decides);
     let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
     let computing = cpu_ns(leader) + if decides == leader { 0 } else { cpu_ns(decides) };
-    let disk = hosts[decides].sync_ns.max(hosts[leader].sync_ns);
+    let sync_ns = |host: usize| {
+        let transfer_ns = hosts[host].bandwidth_ns.saturating_sub(first.hosts[host].bandwidth_ns);
+        let syncs = hosts[host].syncs.saturating_sub(first.hosts[host].syncs);
+        hosts[host].sync_ns + transfer_ns / syncs.max(1)
+    };
+    let disk = sync_ns(decides).max(sync_ns(leader));
     let mut left = median_ns;
     Some([network, disk, computing.checked_div(served)?, median_ns].map(|part| {
         let part = part.min(left);

@@ -54,9 +54,11 @@ pub struct DiskArgs {
     sync: Option<(Duration, Duration)>,
     /// Measurements and limits of the disks.
     ///
-    /// A file gives the latency of syncs: fio's JSON, or a saved page of etcd's `/metrics`.
+    /// A file has the output of the fio command that `detsim bench disk` prints. A saved page of
+    /// etcd's `/metrics` gives only the latency of syncs.
     ///
-    /// The limits are those of the statement `disk`, as in `iops=3000,bandwidth=125MB`.
+    /// The limits are those of the statement `disk`, as in `iops=3000,bandwidth=125MB`. That
+    /// bandwidth is the default.
     /// `throttle=smooth` enforces them like a cloud volume, and is the default.
     /// `throttle=blk-throttle` does so in slices of 100 ms, like Linux. `requests-per-sync=N` says
     /// how many of the IOPS the sync of a small write takes: by default 2, or 3 with

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, value_parser};
-use detsim::fault::{DiskModel, SyncTime};
 use detsim::language::value::{Value, ValueType};
-use detsim_campaign::paths::shown;
+use detsim::measure::disk::FIO_OPTIONS;
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::{Context, Usage, interrupt};
 use detsim_jobs::bench::{
-    self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, ServerOptions, Setup,
+    self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, Processor,
+    ServerOptions, Setup,
 };
-use detsim_jobs::disks::{read_syncs, usual_disks};
+use detsim_jobs::disks::{read_disk, usual_disks};
 
 use crate::args::{
     DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured, share, time,
@@ -81,7 +81,7 @@ struct LoadArgs {
     /// three times `--tolerate`, but at most 10m with `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
-    /// For how long the load runs before it is measured. Default: 2s.
+    /// For how long the load runs before it is measured. Default: 1s.
     #[arg(long, value_name = "TIME", value_parser = time_or_zero)]
     warm_up: Option<Duration>,
 }
@@ -113,15 +113,37 @@ struct ClusterArgs {
     /// and may double again in the same way, up to one second.
     #[arg(long, value_name = "PERCENT", value_parser = share)]
     tail: Option<u32>,
-    /// Number of cores of each host. Needs `--server`.
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
-    cores: Option<u32>,
+    /// The cores of each host, and their speed: `4`, `4,150%` or `4,FILE`. Needs `--server`.
+    ///
+    /// The default is two cores of an Intel Xeon at 2 GHz, which is 100%.
+    ///
+    /// A file has what etcd's `benchmark` has printed on your cluster. Describe that run with the
+    /// other options, including `--load clients=N`. detsim then finds the speed that gives the same
+    /// rate, and prints the remaining error.
+    #[arg(long, value_name = "N,SPEED", value_delimiter = ',', value_parser = cores)]
+    cores: Vec<Cores>,
     /// Begin with a database of this size, up to `2GB`, or with the content of this snapshot file.
     #[arg(long, value_name = "SIZE|FILE")]
     preload: Option<String>,
     /// Give each member this flag of etcd: `snapshot-count=5000`. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
     flag: Vec<String>,
+}
+
+/// A word of `--cores`.
+#[derive(Clone, Debug)]
+enum Cores {
+    Count(u32),
+    Speed(Processor),
+}
+
+fn cores(text: &str) -> Result<Cores, &'static str> {
+    match (text.parse(), text.strip_suffix('%').map(str::parse)) {
+        (Ok(count @ 1..=64), _) => Ok(Cores::Count(count)),
+        (_, Some(Ok(percent))) => Ok(Cores::Speed(Processor::Percent(percent))),
+        _ if Path::new(text).is_file() => Ok(Cores::Speed(Processor::Like(text.into()))),
+        _ => Err("expected a number from 1 to 64, a speed such as `150%`, or a file that exists"),
+    }
 }
 
 fn zone(text: &str) -> Result<(String, usize), String> {
@@ -141,13 +163,21 @@ fn distance(text: &str) -> Result<(Distance, Duration), Usage> {
 
 impl ClusterArgs {
     fn options(self) -> ClusterOptions {
-        let ClusterArgs { zones, rtt, client_zone, tail, cores, flag: flags, .. } = self;
+        let ClusterArgs { zones, rtt, client_zone, tail, flag: flags, .. } = self;
         let preload = self.preload.map(|text| match ValueType::Size.read(&text) {
             Some(Value::Size(bytes)) => Preload::Bytes(bytes),
             _ => Preload::Snapshot(text.into()),
         });
+        let mut cores = None;
+        let mut cpu = None;
+        for word in self.cores {
+            match word {
+                Cores::Count(count) => cores = Some(count),
+                Cores::Speed(speed) => cpu = Some(speed),
+            }
+        }
         let disk = self.disks.disk();
-        ClusterOptions { zones, rtt, client_zone, disk, tail, cores, preload, flags }
+        ClusterOptions { zones, rtt, client_zone, disk, tail, cores, cpu, preload, flags }
     }
 }
 
@@ -203,10 +233,10 @@ enum Other {
     ///
     /// It measures their calls per second, CPU time and memory.
     Process(Servers),
-    /// Print the statement that describes a real disk, for a scenario.
+    /// Print the fio command that measures a real disk, or the statement that describes that disk.
     Disk {
-        /// fio's JSON for writes with `fdatasync=1`, or a page of etcd's `/metrics`.
-        file: PathBuf,
+        /// The output of that command, or a page of etcd's `/metrics`.
+        file: Option<PathBuf>,
     },
     /// Measure the simulator itself: simulated seconds and operations per CPU second.
     #[command(hide = true)]
@@ -268,12 +298,15 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
             let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
             return Ok(print(measured, &report.format, csv.as_deref()));
         }
-        Some(Other::Disk { file }) => {
-            let syncs = read_syncs(&file)?;
-            let sync = Some(SyncTime::Percentiles(syncs.percentiles));
-            let statement = usual_disks(DiskModel { sync, ..DiskModel::default() });
-            println!("# {} syncs, from {}", syncs.count, shown(&file));
-            println!("{}", statement.expect("it has a latency"));
+        Some(Other::Disk { file: None }) => {
+            println!(
+                "# Run this in a directory on etcd's disk, while nothing else uses that disk."
+            );
+            println!("# It needs 512 MB. Then give detsim the option `--disk disk.json`.");
+            println!("fio {FIO_OPTIONS} > disk.json");
+        }
+        Some(Other::Disk { file: Some(file) }) => {
+            println!("{}", usual_disks(read_disk(&file)?).expect("it has a latency"));
         }
         Some(Other::Simulator { measures, quick }) => {
             let scale = if quick { 1 } else { 100 };

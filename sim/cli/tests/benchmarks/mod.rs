@@ -1,5 +1,6 @@
 //! Tests of the commands that measure. Figures are checked only in virtual time.
 
+mod answers;
 mod causes;
 mod endpoints;
 
@@ -127,7 +128,7 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     let bench = |options: &str| {
         Measured::of(&workdir, &format!("bench --zones a=1 --time 1s {options}"), "")
     };
-    bench("--sync 1ms..5ms --seeds 1..10 --out first").says(0, "95% interval");
+    bench("--sync 1ms..5ms --seeds 1..10 --out first").says(0, "median of 10 runs");
     std::fs::copy(workdir.0.join("first/figures.json"), workdir.0.join("then")).unwrap();
     bench("--sync 1ms..5ms --baseline then --seeds 11..20").says(0, "No difference shown.");
     bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")

@@ -155,7 +155,15 @@ pub fn measurement(history: &History) -> Measurement {
     let (outage, outages) = outage_summaries(history);
     let usage = history.load.usage.first_chunk::<2>();
     let usage = usage.filter(|[first, last]| first.hosts.len() == last.hosts.len());
+    let is_unusual = |request: &Operation| match request.call {
+        Call::Http { .. } => false,
+        _ => !has_succeeded(request) || !RequestClass::All.contains(&request.call),
+    };
+    let mut measured = history.operations.iter().filter(|it| period.contains(&it.invoked));
     Measurement {
+        is_disturbed: history.facts().disturbances().any(|at| period.contains(&at))
+            || measured.any(is_unusual),
+        written: usage.and_then(resources::written),
         utilizations: usage.map(|usage| resources::utilizations(usage, &history.members)),
         parts: usage.and_then(|usage| parts(usage, &samples, &period)),
         requests: RequestClass::WORDS

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use detsim::language::value::{Value, show_duration, show_percent, show_size};
+use detsim::run::CpuCosts;
 use detsim_campaign::Usage;
 use detsim_campaign::paths::shown;
 
+use super::processor::Processor;
 use crate::disks::{Disk, usual_disks};
 
 /// A cluster. The default has three members in one data centre.
@@ -24,6 +26,8 @@ pub struct ClusterOptions {
     pub tail: Option<u32>,
     /// The number of cores of each host. It needs real servers.
     pub cores: Option<u32>,
+    /// The speed of those cores.
+    pub cpu: Option<Processor>,
     /// The data with which it begins.
     pub preload: Option<Preload>,
     /// Flags of etcd for each member, such as `snapshot-count=5000`.
@@ -106,6 +110,9 @@ impl Cluster {
         if let Some(rtt) = options.rtt_of(&Distance::Local).or(within_only_zone) {
             let latency = Value::Span(rtt * 2 / 5, rtt * 3 / 5);
             declaration = format!("option latency={latency}\n{declaration}");
+        }
+        if let Some(cpu) = &options.cpu {
+            declaration = format!("{}\n{declaration}", CpuCosts::statement(cpu.percent()?));
         }
         let mut setup = Vec::new();
         let tail =

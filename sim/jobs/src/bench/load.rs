@@ -24,7 +24,7 @@ pub struct Setup {
     pub leader: Option<String>,
     /// For how long the load is measured. `None` means 10 s.
     pub time: Option<Duration>,
-    /// For how long it runs before that. `None` means 2 s.
+    /// For how long it runs before that. `None` means 1 s.
     pub warm_up: Option<Duration>,
 }
 
@@ -108,7 +108,12 @@ impl Load {
 
     /// Whether its requests come at one rate, whatever the cluster does.
     pub fn is_steady(&self) -> bool {
-        matches!(self.rate, Value::Rate(_)) && !self.settings.has("clients")
+        matches!(self.rate, Value::Rate(_)) && !self.is_closed_loop()
+    }
+
+    /// Whether each client waits for its answer before it sends again.
+    pub fn is_closed_loop(&self) -> bool {
+        self.settings.has("clients")
     }
 
     /// Whether some requests are puts.
@@ -232,7 +237,7 @@ impl Setup {
                 format!("move-leader {0}; expect any\nexpect leader in {0}", members[0])
             }));
             lines.extend(load.workloads(0));
-            let warm_up = show_duration(self.warm_up.unwrap_or(Duration::from_secs(2)));
+            let warm_up = show_duration(self.warm_up.unwrap_or(Duration::from_secs(1)));
             let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
             lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
             lines.extend(load.expectations());

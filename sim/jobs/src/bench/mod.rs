@@ -4,8 +4,10 @@
 
 mod cluster;
 mod cost;
+mod inputs;
 mod load;
 mod outages;
+mod processor;
 mod promtool;
 mod ramp;
 mod scenarios;
@@ -15,23 +17,19 @@ pub(crate) mod variant;
 use std::collections::BTreeMap;
 
 use detsim::capability::Capability;
-use detsim::fault::{DiskModel, Throttling};
-use detsim::language::Script;
-use detsim::language::ast::{Action, Statement};
 use detsim::measure::benchmark::Subject;
-use detsim::workload::KV;
 use detsim_campaign::demands::Gate;
 use detsim_campaign::job::remarks_on_setup;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
-use detsim_record::words::counted;
 use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 
 pub use self::cluster::{ClusterOptions, Distance, Preload};
 pub use self::load::Setup;
 pub use self::outages::{OutageOptions, outages};
+pub use self::processor::Processor;
 pub use self::scenarios::{Options, bench};
 pub use self::servers::{ServerOptions, servers};
 
@@ -130,37 +128,6 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
         notes: notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect(),
         ..Subject::default()
     }
-}
-
-/// Says what a script's figures rest on: how its disks throttle, and whether it is a closed loop.
-fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
-    let mut disk = DiskModel::default();
-    for (_, statement) in script.statements() {
-        match statement {
-            Statement::Do(Action::UsualDisk(_, model)) => disk = model.over(&disk),
-            Statement::Workload(named) if named.kind == KV && named.settings.has("clients") => {
-                subject.is_closed_loop = true;
-                let note = "A closed loop hides stalls: its clients send nothing while they wait, \
-                            so its percentiles are too low. To see stalls, give a rate with --load.";
-                subject.note(note.to_owned());
-            }
-            _ => {}
-        }
-    }
-    let how = match disk.throttle.unwrap_or_default() {
-        _ if disk.iops.or(disk.bandwidth).is_none() => return,
-        _ if !choice.is_deterministic() => {
-            return subject.note("Linux's blk-throttle has limited the disks.".to_owned());
-        }
-        Throttling::Smooth => "smoothly, like cloud volumes",
-        Throttling::BlkThrottle => "in slices of 100 ms, like Linux's blk-throttle",
-    };
-    let requests = counted(disk.sync_requests() as usize, "requests");
-    let cost = disk.iops.map(|_| format!(", and a sync to take {requests} (`requests-per-sync=`)"));
-    subject.note(format!(
-        "Disks are assumed to throttle {how} (`--disk throttle=`){}.",
-        cost.unwrap_or_default()
-    ));
 }
 
 /// The error that clients got most often, if more than one in a hundred requests got it.

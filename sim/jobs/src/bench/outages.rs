@@ -22,7 +22,7 @@ use detsim_results::tally::Tally;
 use super::cluster::{Cluster, ClusterOptions};
 use super::load::Load;
 use super::{
-    Measured, Rendered, conclude, note_assumptions, note_interrupt, open, subject, summary_of,
+    Measured, Rendered, conclude, inputs, note_interrupt, open, subject, summary_of, variant,
 };
 use crate::cases::own_case;
 
@@ -187,6 +187,7 @@ impl Experiment<'_> {
                 .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
             let scenario =
                 plan.scenario(settings[setting], fault.map_or(&[], |it| &scripts[it]), seed);
+            let scenario = scenario.and_then(|it| variant::with_usual_disk(&it, choice));
             let scenario = scenario.expect("a seed changes only a duration");
             let record = run_in(choice, &scenario, seed);
             let measured = match fault {
@@ -255,9 +256,9 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     };
     let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
-    let mut subjects =
+    let subjects =
         Vec::from_iter(settings.iter().map(|it| subject("size", &it.describe(), &choice)));
-    note_assumptions(&mut subjects[0], &plan.scenario(settings[0], &[], 0)?.script, &choice);
+    let given = plan.scenario(settings[0], &[], 0)?.script;
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
@@ -268,6 +269,8 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     }
     let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
     campaign.gate.judge(&mut summaries, &choice);
+    let notes = inputs::notes(&report.subjects[0], &given, &choice);
+    report.subjects[0].notes.extend(notes);
     note_interrupt(&mut report.subjects);
     report.tally = Tally::of(&summaries);
     for subject in report.subjects.iter().filter(|subject| subject.shortfall().is_some()) {

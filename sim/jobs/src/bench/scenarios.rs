@@ -25,9 +25,10 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 use super::load::{Load, Placed, Setup};
+use super::processor::{Fit, Processor};
 use super::ramp::Ramp;
 use super::{
-    Measured, Rendered, conclude, cost, note_assumptions, note_interrupt, open, promtool, subject,
+    Measured, Rendered, conclude, cost, inputs, note_interrupt, open, promtool, subject,
     summary_of, usual_error, variant,
 };
 use crate::cases::own_case;
@@ -66,6 +67,8 @@ pub struct Options {
 struct Case {
     /// Seeds take these in turn.
     placed: Vec<Placed>,
+    /// The first of them, without the defaults that were added.
+    given: Script,
     choice: Choice,
     /// The index of the subject that it is compared with, which may be its own.
     first: usize,
@@ -116,13 +119,17 @@ impl Options {
                 let scenario = &placed[0].scenario;
                 for (number, choice) in (1..).zip(choices(context, scenario)?) {
                     let mut subject = subject(&scenario.name, text, &choice);
-                    note_assumptions(&mut subject, &scenario.script, &choice);
+                    subject.is_closed_loop = inputs::is_closed_loop(&scenario.script);
                     subject.notes.extend(Load::read(&self.setup.load)?.note());
                     if subjects.iter().any(|it| it.title() == subject.title()) {
                         subject.server += &format!(" ({number})");
                     }
                     subjects.push(subject);
-                    cases.push(Case { placed: placed.clone(), choice, first });
+                    let mut placed = placed.clone();
+                    for Placed { scenario, .. } in &mut placed {
+                        *scenario = variant::with_usual_disk(scenario, &choice)?;
+                    }
+                    cases.push(Case { placed, given: scenario.script.clone(), choice, first });
                 }
             }
         }
@@ -276,6 +283,12 @@ fn comparisons(
 ///
 /// If a scenario or the baseline cannot be read, or the setup does not describe a cluster.
 pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, Usage> {
+    let options = &mut options.clone();
+    let fit = match &options.setup.cluster.cpu {
+        Some(Processor::Like(file)) => Some(Fit::new(context, &options.setup, file)?),
+        _ => None,
+    };
+    fit.iter().for_each(|fit| options.setup.cluster.cpu.clone_from(&fit.speed));
     let scenarios = options.selected(context)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
@@ -286,9 +299,13 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let seeds = options.seeds(context, &cases);
     cost_warning(&cases, seeds).iter().for_each(|warning| context.monitor.note(warning));
     let (mut runs, unconfirmed) = measure(context, &campaign, &cases, seeds, &mut subjects)?;
+    for (subject, case) in subjects.iter_mut().zip(&cases) {
+        subject.notes.extend(inputs::notes(subject, &case.given, &case.choice));
+    }
     note_interrupt(&mut subjects);
+    let fit = fit.map(|fit| fit.describe(&subjects[0]).to_vec()).unwrap_or_default();
     let comparisons = comparisons(options, &cases, &subjects, &stored.unwrap_or_default());
-    let report = Report { subjects, comparisons, tally: Tally::of(&runs) };
+    let report = Report { fit, subjects, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();
     let failures = summary::failures(&runs, &shown(campaign.folder.path()));
     if !failures.is_empty() {
@@ -349,8 +366,11 @@ fn measure(
                 subject.note(BUSY.to_owned());
             }
         }
+        if record.verdict > Verdict::Unmet {
+            subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
+        }
         if let Some((verdict, why)) = unconfirmed {
-            subject.note(why.clone());
+            subject.problem.get_or_insert(why.clone());
             unknown.push(own_case("saturation", verdict, why));
         }
         let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;

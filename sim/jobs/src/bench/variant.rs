@@ -1,12 +1,31 @@
 //! Makes a scenario into a benchmark, and changes one of its settings.
 
+use detsim::language::value::show_size;
 use detsim::run::Options;
 use detsim_campaign::Usage;
 use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::worlds::Choice;
 
-/// The scenario with `option benchmark`, and with a variant: flags such as `election-timeout=500`,
-/// a statement, or nothing. The text is changed, and not the script, so that its choices remain.
+use super::inputs;
+use crate::disks::USUAL_BANDWIDTH;
+
+/// The scenario with `option benchmark`, and with a variant, which may be empty.
 pub(crate) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
+    let is_benchmark = Options::of(&scenario.script, 0).is_benchmark();
+    with(&with(scenario, variant)?, if is_benchmark { "" } else { "option benchmark" })
+}
+
+/// The scenario with the default bandwidth for simulated disks, unless it has its own.
+pub(crate) fn with_usual_disk(scenario: &Loaded, choice: &Choice) -> Result<Loaded, Usage> {
+    if !choice.is_deterministic() || inputs::disk(&scenario.script).bandwidth.is_some() {
+        return Ok(scenario.clone());
+    }
+    with(scenario, &format!("disk all bandwidth={} usual", show_size(USUAL_BANDWIDTH)))
+}
+
+/// The scenario with flags such as `election-timeout=500`, with a statement, or with nothing. The
+/// text is changed, and not the script, so that its choices remain.
+fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
     let find = |lines: &[String], word: &str| {
         let found = lines.iter().position(|it| it.split_whitespace().next() == Some(word));
@@ -36,9 +55,6 @@ pub(crate) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
                 variant.to_owned(),
             );
         }
-    }
-    if !Options::of(&scenario.script, 0).is_benchmark() {
-        lines.insert(cluster, "option benchmark".to_owned());
     }
     let file = format!("{} with `{variant}`", scenario.name);
     Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"), scenario.registry)?.0)

@@ -41,8 +41,11 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
             continue;
         }
         // The figures are then the same that `detsim bench` prints.
-        let Ok(scenario) = &variant::of(scenario, "") else { continue };
         let choice = suite.choice.of(&scenario.name);
+        let benchmark = variant::of(scenario, "");
+        let Ok(scenario) = &benchmark.and_then(|it| variant::with_usual_disk(&it, choice)) else {
+            continue;
+        };
         let (runs, failed) = sample(context, choice, scenario);
         let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));
         night.failures.extend(failures);
@@ -127,7 +130,12 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             night.refuted.insert(name);
         } else {
             let mut failure = regression(&test, &since, (night.number, &now), &worse);
-            let then = Subject { scenario: now.scenario.clone(), ..subject(since[0].1) };
+            let then = Subject {
+                scenario: now.scenario.clone(),
+                server: since[0].1.binary.clone(),
+                world: "same".to_owned(),
+                ..subject(since[0].1)
+            };
             let file = format!("baseline-{}.json", night.failures.len() + 1);
             recorder.put(&file, Report { subjects: vec![then], ..Report::default() }.json());
             let path = shown(&recorder.folder.path().join(file));

@@ -7,11 +7,8 @@ use detsim::language::value::{Value, ValueType, show_duration, show_size};
 use detsim_campaign::Usage;
 
 use super::Options;
-use crate::disks::usual_disks;
+use crate::disks::{USUAL_BANDWIDTH, usual_disks};
 use crate::settings::{self, ANY, Legal};
-
-/// The bandwidth of disks in the steps that depend on it, unless the user gives one.
-const BANDWIDTH: u64 = 125 << 20;
 
 const LOAD: [Legal; 2] =
     [("size", ValueType::Size, ANY), ("compacted-every", ValueType::Duration, ANY)];
@@ -47,7 +44,7 @@ impl Conditions {
 
     /// Bytes per second.
     pub fn bandwidth(&self) -> u64 {
-        self.disk.bandwidth.unwrap_or(BANDWIDTH)
+        self.disk.bandwidth.unwrap_or(USUAL_BANDWIDTH)
     }
 
     /// The statement that gives disks that bandwidth.
@@ -81,7 +78,7 @@ impl Conditions {
             self.disk
                 .bandwidth
                 .is_none()
-                .then(|| format!("disks of {}/s (--disk bandwidth=)", show_size(BANDWIDTH))),
+                .then(|| format!("disks of {}/s (--disk bandwidth=)", show_size(USUAL_BANDWIDTH))),
         ];
         let all = Vec::from_iter(all.into_iter().flatten());
         (!all.is_empty()).then(|| format!("Assumed: {}.", all.join(", ")))

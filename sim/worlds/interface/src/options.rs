@@ -3,6 +3,7 @@
 //!
 //! Long because it has an entry and an accessor for each option.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Streams};
@@ -353,6 +354,15 @@ pub struct CpuCosts {
     pub per_thousand_calls: Duration,
     pub per_system_call: Duration,
     pub per_kilobyte: Duration,
+}
+
+impl CpuCosts {
+    /// The `option` statement for a processor that has so many percent of the default speed.
+    pub fn statement(percent: NonZeroU32) -> String {
+        let costs = CALIBRATION
+            .map(|(name, ns)| format!("{name}={}ns", (ns * 100).div_ceil(percent.get().into())));
+        format!("option {}", costs.join(" "))
+    }
 }
 
 /// Whether a statement makes sense only in a run that is measured.

@@ -1,0 +1,81 @@
+//! The order that the reports of benchmarks share: the answer, how far to trust it, the plots, and
+//! then the tables.
+
+use detsim_measure::benchmark::Subject;
+use detsim_results::tally::Tally;
+use maud::{Markup, html};
+
+use super::STYLE;
+use crate::render::html::{COPY, command, document, prose, script};
+use crate::render::table::Table;
+
+const TRUST: &str = "How far to trust this";
+
+/// What a report says about one subject or one comparison.
+pub(super) struct Part {
+    pub heading: String,
+    /// Sentences, of which the first is the most important.
+    pub answer: Vec<String>,
+    pub tables: Vec<Table>,
+}
+
+/// A report without its plots.
+pub(super) struct Layout<'a> {
+    parts: Vec<Part>,
+    notes: Vec<String>,
+    tally: &'a Tally,
+}
+
+impl<'a> Layout<'a> {
+    /// Leaves out the parts without an answer, empty tables, and notes that repeat an earlier one.
+    pub fn new(mut parts: Vec<Part>, subjects: &[Subject], tally: &'a Tally) -> Layout<'a> {
+        parts.retain(|part| !part.answer.is_empty());
+        parts.iter_mut().for_each(|part| part.tables.retain(|table| !table.is_empty()));
+        let mut all = Subject::default();
+        subjects.iter().flat_map(|subject| &subject.notes).for_each(|note| all.note(note.clone()));
+        Layout { parts, notes: all.notes, tally }
+    }
+
+    fn with_tables(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|part| !part.tables.is_empty())
+    }
+
+    /// For a terminal.
+    pub fn text(&self) -> String {
+        let list =
+            |heading: &str, lines: &[String]| format!("{heading}\n  {}\n", lines.join("\n  "));
+        let mut blocks = Vec::from_iter(self.parts.iter().map(|it| list(&it.heading, &it.answer)));
+        blocks.extend((!self.notes.is_empty()).then(|| list(TRUST, &self.notes)));
+        for Part { heading, tables, .. } in self.with_tables() {
+            blocks.extend((self.with_tables().count() > 1).then(|| format!("{heading}\n")));
+            blocks.extend(tables.iter().map(Table::text));
+        }
+        blocks.push(self.tally.lines().into_iter().map(|line| line + "\n").collect());
+        blocks.join("\n")
+    }
+
+    /// The HTML report of a command line.
+    pub fn page(&self, command_line: &str, plots: &Markup) -> String {
+        let body = html! {
+            header { h1 { "Benchmark" } (command(command_line)) }
+            main {
+                @for Part { heading, answer, .. } in &self.parts { article.finding.expected {
+                    h2 { span { (heading) } }
+                    p.sentence { (prose(&answer[0])) }
+                    @for sentence in &answer[1..] { p.explanation { (prose(sentence)) } }
+                } }
+                @if !self.notes.is_empty() { section {
+                    h2 { (TRUST) }
+                    ul { @for note in &self.notes { li { (prose(note)) } } }
+                } }
+                (plots)
+                @for Part { heading, tables, .. } in self.with_tables() {
+                    section.summary { h2 { (heading) } @for table in tables { (table) } }
+                }
+                (crate::summary::tally_section(self.tally, &[]))
+            }
+            (script(&[COPY]))
+        };
+        document("detsim bench", STYLE, &body)
+    }
+}

@@ -1,0 +1,232 @@
+//! Says what a benchmark's figures rest on: which inputs were given, which were assumed, and which
+//! of those can change the answer.
+
+use std::collections::BTreeMap;
+
+use detsim::capability::Capability;
+use detsim::fault::{DiskModel, Throttling};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Statement};
+use detsim::language::value::{Value, ValueType, show_size};
+use detsim::measure::benchmark::{Subject, WRITTEN};
+use detsim::workload::KV;
+use detsim_campaign::worlds::Choice;
+use detsim_record::words::{and, counted};
+
+use crate::disks::USUAL_BANDWIDTH;
+
+const FIO: &str =
+    "run the fio command that `detsim bench disk` prints, and give its result to --disk";
+const PING: &str = "give the times of `ping` to --rtt";
+const BENCHMARK: &str = "give the number of cores and the output of etcd's `benchmark` to --cores";
+const ACCURACY: &str = "Even with the right inputs, allow for an error of a quarter in a median, and \
+                        of a half in a p99 or a rate.";
+
+/// Something that the model needs to know.
+#[derive(Default)]
+struct Input {
+    name: &'static str,
+    is_given: bool,
+    /// What is assumed otherwise.
+    default: String,
+    /// The other values that are plausible.
+    range: &'static str,
+    /// Whether one of those changes the answer by more than a quarter.
+    matters: bool,
+    /// What settles it.
+    measurement: &'static str,
+}
+
+/// The disk that a script describes.
+pub(super) fn disk(script: &Script) -> DiskModel {
+    script.statements().fold(DiskModel::default(), |disk, (_, statement)| match statement {
+        Statement::Do(Action::UsualDisk(_, model)) => model.over(&disk),
+        _ => disk,
+    })
+}
+
+/// Whether the clients of a script wait for an answer before they send again.
+pub(super) fn is_closed_loop(script: &Script) -> bool {
+    script.statements().any(|(_, statement)| {
+        matches!(statement, Statement::Workload(it) if it.kind == KV && it.settings.has("clients"))
+    })
+}
+
+/// Sentences on how far to trust the figures of a subject, whose script is as the user gave it.
+pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<String> {
+    let mut notes = Vec::new();
+    if choice.is_deterministic() {
+        let (given, assumed): (Vec<_>, Vec<_>) =
+            inputs(subject, script, choice).into_iter().partition(|input| input.is_given);
+        let names = ["the load"].into_iter().chain(given.iter().map(|input| input.name));
+        notes.push(format!("Given: {}.", and(names.map(str::to_owned).collect())));
+        let defaults = Vec::from_iter(assumed.iter().map(|input| input.default.clone()));
+        notes.extend((!defaults.is_empty()).then(|| format!("Assumed: {}.", and(defaults))));
+        let mut ranges = BTreeMap::<&str, Vec<&str>>::new();
+        for input in assumed.iter().filter(|input| input.matters) {
+            ranges.entry(input.measurement).or_default().push(input.range);
+        }
+        notes.extend(ranges.iter().map(|(measurement, ranges)| {
+            format!(
+                "The answer can change by more than a quarter with {}. To settle that, {measurement}.",
+                ranges.join(", or with ")
+            )
+        }));
+        notes.extend(too_short(subject, script, choice));
+        notes.extend(choice.kind().has(Capability::Cores).then(|| ACCURACY.to_owned()));
+    }
+    notes.extend(subject.is_closed_loop.then(|| {
+        "A closed loop hides stalls: its clients send nothing while they wait, so its percentiles \
+         are too low. To see stalls, give a rate with --load."
+            .to_owned()
+    }));
+    notes.extend(throttling(&disk(script), choice));
+    notes
+}
+
+/// The inputs of a simulation. Whether one matters is estimated from the parts of the median write
+/// and from how busy the hardware was, because further runs would multiply the cost.
+fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
+    let has = |is_meant: fn(&Statement) -> bool| script.statements().any(|(_, it)| is_meant(it));
+    let has_option = |name: &str| {
+        let mut statements = script.statements();
+        statements.any(|(_, it)| matches!(it, Statement::Option(options) if options.has(name)))
+    };
+    let has_links = has(|it| matches!(it, Statement::Do(Action::Link(..))));
+    let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
+    let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
+    let is_computing = is_large(subject, computing_ns) || subject.busy("CPU") > 0.3;
+    let mut inputs = of_disk(subject, &disk(script));
+    inputs.extend([
+        Input {
+            name: "the local round trips",
+            is_given: has_option("latency"),
+            default: "local round trips of 0.4 to 2 ms".to_owned(),
+            range: "local round trips of 0.1 ms",
+            // A request has one of them, or up to three if the members are not apart.
+            matters: is_large(subject, network_ns.min(if has_links { 1.1e6 } else { 3.3e6 })),
+            measurement: PING,
+        },
+        Input {
+            name: "the size of the database",
+            is_given: has(|it| matches!(it, Statement::Preload(_))),
+            default: "an empty database".to_owned(),
+            ..Input::default()
+        },
+    ]);
+    inputs.extend(has_links.then(|| Input {
+        name: "the links between hosts",
+        is_given: true,
+        ..Input::default()
+    }));
+    if choice.kind().has(Capability::Cores) {
+        inputs.push(Input {
+            name: "the cores",
+            is_given: has(|it| matches!(it, Statement::Do(Action::Cores(..)))),
+            default: "2 cores".to_owned(),
+            range: "1 to 8 cores",
+            matters: subject.busy("CPU") > 0.3,
+            measurement: BENCHMARK,
+        });
+        inputs.push(Input {
+            name: "the speed of the processor",
+            is_given: has_option("cpu-per-1000-calls"),
+            default: "the speed of a Xeon at 2 GHz".to_owned(),
+            range: "a processor that is half or twice as fast",
+            matters: is_computing,
+            measurement: BENCHMARK,
+        });
+    }
+    inputs
+}
+
+fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
+    let figure = |key: &str| subject.median(key).unwrap_or(0.0);
+    let writes = figure("write.achieved_per_s");
+    let [bytes, syncs] = WRITTEN.map(figure);
+    // A request can wait for the bytes of one commit of the database, or for those of its own
+    // write. The latency of a sync includes its first 8 KB.
+    let burst = (bytes - 8_192.0 * syncs) * (1.0 / writes).max(0.1);
+    let burst_ns = 1e9 * burst / USUAL_BANDWIDTH as f64;
+    vec![
+        Input {
+            name: "the latency of syncs",
+            is_given: disk.sync.is_some(),
+            default: "syncs of 0.3 to 1.5 ms".to_owned(),
+            range: "syncs of 0.1 to 8 ms",
+            matters: writes > 0.0 && is_large(subject, 7e6),
+            measurement: FIO,
+        },
+        Input {
+            name: "the disks' bandwidth",
+            is_given: disk.bandwidth.is_some(),
+            default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
+            range: "disks of 60MB/s to 1GB/s",
+            matters: writes > 0.0 && burst_ns > figure("write.p99_ns") / 4.0
+                || subject.busy("disk bandwidth") > 0.3,
+            measurement: FIO,
+        },
+        Input {
+            name: "their IOPS",
+            is_given: disk.iops.is_some(),
+            default: "no limit on IOPS".to_owned(),
+            range: "a limit of 500 IOPS",
+            // A sync takes two requests, and another one for each 256 KB.
+            matters: 2.0 * syncs + bytes / 262_144.0 > 500.0 && is_large(subject, 8e6),
+            measurement: FIO,
+        },
+    ]
+}
+
+/// Whether a change is more than a quarter of the median write, or else of the median read.
+fn is_large(subject: &Subject, change_ns: f64) -> bool {
+    let median_ns = subject.median("write.p50_ns").or(subject.median("all.p50_ns"));
+    median_ns.is_some_and(|median_ns| change_ns > median_ns / 4.0)
+}
+
+/// A warning if a run has lacked the periodic work of a member, which causes much of the tail.
+fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
+    let flag = |name: &str| {
+        let flags = script.statements().flat_map(|(_, statement)| statement.flags());
+        flags.filter(|flag| flag.name == name).last()?.choices.first()
+    };
+    let is_old = choice.servers().iter().any(|it| it.release.is_some_and(|it| it.minor < 6));
+    let usual = if is_old { 100_000.0 } else { 10_000.0 };
+    let entries = flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(usual);
+    let interval = flag("backend-batch-interval").and_then(|it| ValueType::Duration.read(it));
+    let commit_s = match interval {
+        Some(Value::Duration(interval)) => interval.as_secs_f64(),
+        _ => 0.1,
+    };
+    let writes = subject.median("write.count")?;
+    let seconds = writes / subject.median("write.offered_per_s")?;
+    let missing = [
+        (seconds < 9.9 * commit_s).then(|| "ten commits of the database".to_owned()),
+        (writes < entries).then(|| format!("a snapshot (one in {entries} writes)")),
+    ];
+    let missing = Vec::from_iter(missing.into_iter().flatten()).join(" or ");
+    (!missing.is_empty()).then(|| {
+        format!(
+            "A run was too short to include {missing}, so its p99 and its maximum may be too low."
+        )
+    })
+}
+
+/// How the limits that the user has given are enforced.
+fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
+    let how = match disk.throttle.unwrap_or_default() {
+        _ if !choice.is_deterministic() => {
+            let limit = disk.iops.or(disk.bandwidth);
+            return limit.map(|_| "Linux's blk-throttle has limited the disks.".to_owned());
+        }
+        Throttling::Smooth => "smoothly, like cloud volumes",
+        Throttling::BlkThrottle => "in slices of 100 ms, like Linux's blk-throttle",
+    };
+    let requests = counted(disk.sync_requests() as usize, "requests");
+    disk.iops.map(|_| {
+        format!(
+            "Disks are assumed to throttle {how} (`--disk throttle=`), and a sync to take \
+             {requests} (`requests-per-sync=`)."
+        )
+    })
+}

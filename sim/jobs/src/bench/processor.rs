@@ -1,0 +1,144 @@
+//! Fits the speed of the simulated processor to a real run of etcd's `benchmark` tool.
+
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use detsim::capability::Capability;
+use detsim::measure::benchmark::{Run, Subject};
+use detsim::run::measure::measurement;
+use detsim_campaign::job::run_in;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Usage};
+use detsim_record::words::and;
+
+use super::cluster::ClusterOptions;
+use super::load::{Load, Setup};
+use super::variant;
+
+/// What `benchmark` prints before a figure, the figure's key, its name, and the factor to its unit.
+const FIGURES: [(&str, &str, &str, f64); 3] = [
+    ("Requests/sec:", "all.achieved_per_s", "the rate", 1.0),
+    ("50% in", "all.p50_ns", "the median latency", 1e9),
+    ("99% in", "all.p99_ns", "the p99 latency", 1e9),
+];
+
+/// The speed of a core.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Processor {
+    /// So many percent of the speed of an Intel Xeon at 2 GHz.
+    Percent(NonZeroU32),
+    /// The speed that explains the output of etcd's `benchmark` in this file.
+    Like(PathBuf),
+}
+
+impl Processor {
+    pub(super) fn percent(&self) -> Result<NonZeroU32, Usage> {
+        match self {
+            Processor::Percent(percent) => Ok(*percent),
+            Processor::Like(_) => Err(Usage(NEEDS.to_owned())),
+        }
+    }
+}
+
+const NEEDS: &str = "--cores: a file needs `--server`, and the closed loop that `benchmark` has run, \
+                     such as `--load clients=100,reads=0%`. Otherwise give a speed, such as `150%`";
+
+/// A real run, and the speed that explains it best.
+pub(super) struct Fit {
+    /// The values of [`FIGURES`].
+    real: Vec<f64>,
+    /// `None` if the processor hardly affects that load.
+    pub speed: Option<Processor>,
+}
+
+impl Fit {
+    /// Reads the real run, and simulates a second of it with a few speeds.
+    pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
+        let real = read(file).map_err(|why| Usage(format!("--cores: {}: {why}", shown(file))))?;
+        if !Load::read(&setup.load)?.is_closed_loop() {
+            return Err(Usage(NEEDS.to_owned()));
+        }
+        context.monitor.note("fitting the speed of the processor");
+        // A cost is the inverse of a speed. The time for a request grows in proportion to it.
+        let time = |cost: f64| Ok::<_, Usage>(real[0] / rate(context, setup, cost)?);
+        let usual = time(1.0)?;
+        // The second cost must be far enough from the first to show what the processor changes.
+        let other = if usual > 1.0 { (1.0 / usual).min(0.7) } else { (1.0 / usual).max(1.4) };
+        let other = other.clamp(0.1, 10.0);
+        let mut points = [(1.0, usual), (other, time(other)?)];
+        if (points[1].1 / usual).ln() / other.ln() < 0.25 {
+            return Ok(Fit { real, speed: None });
+        }
+        let solve = |[(x1, y1), (x2, y2)]: [(f64, f64); 2]| {
+            (x1 + (1.0 - y1) * (x2 - x1) / (y2 - y1)).clamp(0.1, 10.0)
+        };
+        // The larger batches of a slower server bend that line, so a third point corrects it.
+        let guess = solve(points);
+        points = [points[0], (guess, time(guess)?)];
+        let cost = if (points[1].1 - 1.0).abs() < 0.03 { guess } else { solve(points) };
+        Ok(Fit { real, speed: Some(speed(cost)) })
+    }
+
+    /// A sentence on the speed, and one on how far a measurement is from the real run.
+    pub fn describe(&self, subject: &Subject) -> [String; 2] {
+        let fitted = match &self.speed {
+            Some(Processor::Percent(percent)) => format!(
+                "The processor that fits your run of `benchmark` has a speed of {percent}%. Add \
+                 `--cores {percent}%` to other loads whose values have a similar size."
+            ),
+            _ => {
+                "Your run of `benchmark` hardly depends on the processor, so no speed was fitted. \
+                  Repeat it with more clients."
+                    .to_owned()
+            }
+        };
+        let errors = FIGURES.iter().zip(&self.real).filter_map(|((_, key, name, _), real)| {
+            Some(format!("{:+.0}% in {name}", 100.0 * (subject.median(key)? / real - 1.0)))
+        });
+        [fitted, format!("The remaining error is {}.", and(errors.collect()))]
+    }
+}
+
+fn speed(cost: f64) -> Processor {
+    Processor::Percent(NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN))
+}
+
+/// The requests per second of a short simulation, in which computing costs so much.
+fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
+    let short = Setup {
+        cluster: ClusterOptions { cpu: Some(speed(cost)), ..setup.cluster.clone() },
+        warm_up: Some(Duration::from_millis(300)),
+        time: Some(Duration::from_secs(1)),
+        ..setup.clone()
+    };
+    let scenario = &short.scenarios(0, context.registry)?[0].scenario;
+    let choice = context.choose(scenario)?;
+    if !choice.is_deterministic() || !choice.kind().has(Capability::Cores) {
+        return Err(Usage(NEEDS.to_owned()));
+    }
+    let record = run_in(&choice, &variant::with_usual_disk(scenario, &choice)?, 1);
+    let figures = Run::of(1, &measurement(&record.history)).figures;
+    let rate = figures.get(FIGURES[0].1).copied().flatten().filter(|rate| *rate > 0.0);
+    rate.ok_or_else(|| Usage("--cores: the simulated cluster has served no request".to_owned()))
+}
+
+/// The values of [`FIGURES`] in the output of `benchmark`.
+fn read(file: &Path) -> Result<Vec<f64>, String> {
+    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
+    let text = String::from_utf8_lossy(&bytes);
+    if text.contains("Error distribution") {
+        return Err("some of its requests have failed, so it does not show the speed".to_owned());
+    }
+    let figure = |(label, .., factor): &(&str, &str, &str, f64)| {
+        let values = text.lines().filter_map(|line| line.trim_start().strip_prefix(label));
+        let value = match Vec::from_iter(values)[..] {
+            [only] => only.split_whitespace().next().and_then(|it| it.parse::<f64>().ok()),
+            _ => None,
+        };
+        let why =
+            || format!("expected the output of one run of etcd's `benchmark`, with `{label}`");
+        value.filter(|value| *value > 0.0).map(|value| value * factor).ok_or_else(why)
+    };
+    FIGURES.iter().map(figure).collect()
+}

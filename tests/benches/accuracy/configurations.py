@@ -20,7 +20,6 @@ class Configuration:
     rtts: dict = field(default_factory=dict)
     client_zone: str = "a"
     seconds: int = 5
-    cores: int = 2
     options: str = ""
     flags: tuple = ()
     # Each is the seconds after the warm-up, a method of `Cluster`, and a member.
@@ -124,13 +123,5 @@ CONFIGURATIONS = [
             3,
             "--clients=100 --conns=10 put --val-size=256 --key-space-size=10000 --total=10000",
         ),
-    ),
-    Configuration(
-        "saturation",
-        "a",
-        ["rate=1000/s..12000/s reads=0% size=4KB"],
-        ("saturation_per_s",),
-        seconds=3,
-        cores=1,
     ),
 ]

@@ -42,11 +42,11 @@ def output(*command):
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-def bench(path, lines, *options, prefix=()):
+def bench(path, lines, *options):
     """The figures of one run of a scenario."""
     scenario, table, log = map(path.with_suffix, [".scenario", ".csv", ".log"])
     scenario.write_text("\n".join(lines) + "\n")
-    command = [*prefix, DETSIM, "bench", scenario, "--csv", table, "--out", path, *options]
+    command = [DETSIM, "bench", scenario, "--csv", table, "--out", path, *options]
     with log.open("w") as printed:
         subprocess.run(command, stdout=printed, stderr=printed, check=False)
     rows = csv.DictReader(table.read_text().splitlines())
@@ -70,7 +70,6 @@ def script(config, flags=(), hardware=(), leader=(), faults=()):
 def simulate(config, path, seed):
     hosts = [*config.names(), "clients"]
     hardware = [output(DETSIM, "bench", "disk", FOLDER / "disk.json")]
-    hardware += [f"processor all cores={config.cores}"]
     relay_us = int((FOLDER / "relay-us").read_text())
     for one, other in itertools.combinations(range(len(hosts)), 2):
         latency_us = 500 * config.rtt(one, other) + relay_us
@@ -104,8 +103,7 @@ class Cluster:
             "initial-cluster=" + ",".join(map("=".join, peers.items())),
             *self.config.flags,
         ]
-        command = ["taskset", "-c", f"0-{self.config.cores - 1}", ETCD]
-        command += [f"--{flag}" for flag in flags]
+        command = [ETCD, *(f"--{flag}" for flag in flags)]
         with self.network.on(self.hosts[name]), (self.folder / f"{name}.log").open("a") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 
@@ -130,17 +128,16 @@ class Cluster:
         time.sleep(1)
 
     def load(self, path, seed):
-        pinned = ["taskset", "-c", "1" if self.config.cores == 1 else "0-1"]
         if self.config.benchmark:
             count, arguments = self.config.benchmark
             endpoints = "--endpoints=" + ",".join(self.endpoints[:count])
-            printed = output(*pinned, BENCHMARK, endpoints, "--precise", *arguments.split())
+            printed = output(BENCHMARK, endpoints, "--precise", *arguments.split())
             path.with_suffix(".log").write_text(printed)
             return figures_of_benchmark(printed)
         for at, what, who in self.config.faults:
             threading.Timer(WARM_UP + at, getattr(self, what), [who]).start()
         options = ["--endpoints", ",".join(self.endpoints), "--seeds", f"{seed}..{seed}"]
-        return bench(path, script(self.config), *options, prefix=pinned)
+        return bench(path, script(self.config), *options)
 
 
 def figures_of_benchmark(printed):
@@ -208,8 +205,7 @@ def with_range(values):
 def main():
     FOLDER.mkdir(parents=True, exist_ok=True)
     if not (FOLDER / "disk.json").exists():
-        job = "--name=wal --rw=write --bs=2300 --size=22m --fdatasync=1 --output-format=json"
-        (FOLDER / "disk.json").write_text(output("fio", f"--directory={FOLDER}", *job.split()))
+        subprocess.run(["bash", "-c", output(DETSIM, "bench", "disk")], cwd=FOLDER, check=True)
         # The relay wakes a little late. The sandbox is told the round trip that `ping` shows.
         with Network([[0.002] * 2] * 2) as network:
             (FOLDER / "relay-us").write_text(f"{1e6 * (network.ping(0, 1) / 2 - 0.002):.0f}")

@@ -78,11 +78,16 @@ pub fn wait_if_ending() {
     drop(ENDING.lock());
 }
 
-/// Slurm and systemd signal all processes of a job, one by one. If a run's guest was the first,
-/// this waits for our own signal, so that the run does not count as a result.
+/// Slurm and systemd signal all processes of a job, one by one. Call this if a child may have been
+/// the first. It waits for our own signal, so that the child's end does not count as a result.
+pub fn wait_for_own_signal() {
+    thread::sleep(SAME_SIGNAL);
+}
+
+/// Does so if a signal has ended a guest of this run.
 pub(crate) fn wait_if_signalled(record: &RunRecord) {
     if record.verdict == Verdict::Undecided && record.reason.contains("SIGTERM") {
-        thread::sleep(SAME_SIGNAL);
+        wait_for_own_signal();
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use detsim_campaign::Context;
 use detsim_campaign::job::{Job, Keep, run_one};
 use detsim_campaign::library::Form;
 use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Context, interrupt};
 use detsim_process::Scratch;
 use detsim_results::run_summary::RunSummary;
 
@@ -56,6 +56,9 @@ fn in_fresh_process(
         command.arg("--trace").arg(&trace);
     }
     let output = command.output()?;
+    if !output.status.success() {
+        interrupt::wait_for_own_signal();
+    }
     let text = String::from_utf8_lossy(&output.stdout);
     let run = text.lines().last().and_then(RunSummary::of_json_line);
     let Some(run) = run.filter(|run| run.trace_hash.is_some() || run.was_skipped()) else {

@@ -50,7 +50,7 @@ fn in_fresh_process(
     command.args(["--seed", &job.seed.to_string(), "--json", "--jobs", "1", "--out"]);
     command.arg(scratch.join("out"));
     // The arguments have all of the criteria, and no file may add to them.
-    command.args(choice.of(&job.scenario.name).arguments()).arg("--muted=/dev/null");
+    command.args(local_arguments(choice.of(&job.scenario.name))).arg("--muted=/dev/null");
     let trace = scratch.join("trace");
     if keep == Keep::Trace {
         command.arg("--trace").arg(&trace);
@@ -68,6 +68,19 @@ fn in_fresh_process(
     };
     let trace = if keep == Keep::Trace { fs::read_to_string(trace)? } else { String::new() };
     Ok((run, trace.lines().map(str::to_owned).collect()))
+}
+
+/// The arguments that select a world, with each server by its path. Printed commands name a release
+/// by its version, but a release that the user has given by its path may be in no cache.
+fn local_arguments(choice: &Choice) -> Vec<String> {
+    let mut arguments = choice.arguments();
+    for server in choice.environment().iter().flat_map(|environment| &environment.servers) {
+        let named = arguments.iter_mut().find(|argument| **argument == server.argument());
+        if let Some((argument, path)) = named.zip(server.path.as_ref()) {
+            *argument = format!("{}={}", server.name, path.display());
+        }
+    }
+    arguments
 }
 
 /// A trace hash as reports show it.

@@ -161,9 +161,11 @@ fn since_baseline<'a>(
     };
     // Whoever mutes a regression accepts the figures that its report has shown.
     let name = failure_name(REGRESSION, test);
-    let nights = [earlier, std::slice::from_ref(night)].concat();
-    let accepted = muted_night(&nights, &name).filter(|_| last.failures.contains_key(&name));
-    let baseline = before.baseline.max(accepted.map_or(0, |index| nights[index].number));
+    let mut baseline = before.baseline;
+    if last.failures.contains_key(&name) {
+        let nights = [earlier, std::slice::from_ref(night)].concat();
+        baseline = baseline.max(muted_night(&nights, &name).map_or(0, |it| nights[it].number));
+    }
     all.retain(|(night, _)| night.number >= baseline);
     all
 }

@@ -53,8 +53,7 @@ impl<'a> Report<'a> {
         let subjects =
             Vec::from_iter(self.recent().iter().map(|it| it.measured.get(test).map(subject)));
         let series = COMPARED.into_iter().map(|figure| {
-            let median =
-                |night: &Option<Subject>| Some(night.as_ref()?.estimate(figure.key)?.median);
+            let median = |night: &Option<Subject>| night.as_ref()?.median(figure.key);
             Series { figure, medians: subjects.iter().map(median).collect() }
         });
         series.filter(|it| it.medians.iter().flatten().any(|median| *median > 0.0)).collect()

@@ -7,7 +7,7 @@
 #   planted                detsim-planted: optimized, with the deliberate bugs and more assertions
 #   build COMMAND...       any other build
 #   etcd RELEASE...        these releases, with etcdctl and etcdutl
-#   go NAME...             our Go programs in these folders of scripts/
+#   go NAME...             our Go programs in these directories of scripts/
 #   conda PACKAGE PROGRAM...       programs of a package from conda-forge
 #   debian PROGRAM[=PACKAGE]...    programs from the system's packages, with sudo if necessary
 #   python                 Python, with its module venv

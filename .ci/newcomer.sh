@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the two commands of the README's "Try it" as a newcomer does: without root, in a fresh clone,
-# with an empty home folder, and without etcd, Go or protoc. Prints the time that each takes.
+# with an empty home directory, and without etcd, Go or protoc. Prints the time that each takes.
 #
 #   .ci/newcomer.sh [COMMIT]      HEAD by default; changes that are not committed are left out
 set -euo pipefail
@@ -35,7 +35,7 @@ trap 'rm -rf "$machine"' EXIT
 chmod 755 "$machine"
 git bundle create --quiet "$machine/repository.bundle" HEAD
 
-# The toolchain may be in a home folder that only its owner can enter.
+# The toolchain may be in a home directory that only its owner can enter.
 rust=$(rustc --print sysroot)
 mkdir "$machine"/{rust,bin}
 cp -a "$rust"/{bin,lib} "$machine/rust"

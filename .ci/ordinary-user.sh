@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command without root, in a new home folder that has the caller's etcd binaries.
+# Runs a command without root, in a new home directory that has the caller's etcd binaries.
 #
 #   .ci/ordinary-user.sh COMMAND...
 #

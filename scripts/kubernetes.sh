@@ -4,7 +4,7 @@
 # snapshot that is saved, moved and restored, and common mistakes along the way. Prints each step,
 # and stops at the first failure.
 #
-#   scripts/kubernetes.sh [FOLDER-WITH-DETCD]      a release build by default
+#   scripts/kubernetes.sh [DIRECTORY-WITH-DETCD]      a release build by default
 #   scripts/kubernetes.sh --etcd MINOR             a real etcd and etcdutl in their place
 #
 # Needs curl, hexdump, openssl, python3, etcd's tools (scripts/peers.sh --tools 3.7, or MINOR) and

@@ -4,7 +4,7 @@
 # 1, or from `text file=NAME.edn`. Or else it is the first page of that name that the commands of
 # the fences `console full` write, or that of the example on turmoil whose test has that name.
 #
-#   scripts/pictures.sh [FOLDER-WITH-DETSIM [DOCUMENT...]]      default: target/debug, all
+#   scripts/pictures.sh [DIRECTORY-WITH-DETSIM [DOCUMENT...]]      default: target/debug, all
 #
 # Needs chromium, or $CHROMIUM, and what those commands need.
 set -euo pipefail

@@ -19,7 +19,7 @@ read -r _ version _ simulation _ < <("$program" --version)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# Files name the programs that wrote them, and must not name anybody's home folder.
+# Files name the programs that wrote them, and must not name anybody's home directory.
 ln -s "$program" "$work/detsim"
 PATH=$work:$PATH
 get_etcd() { cp "$("$root/scripts/peers.sh" "$1" | cut -d= -f2-)" "$work/etcd"; }
@@ -93,7 +93,7 @@ observe_all() {
         "${bench[@]}" --sync 20ms --baseline baseline.json
 }
 
-# observe_release FOLDER
+# observe_release DIRECTORY
 observe_release() (
     cd "$(mktemp -d -p "$work")"
     tar -xf "$1/files.tar.gz"

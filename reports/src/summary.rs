@@ -106,19 +106,19 @@ pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'sta
 /// More scenarios than this share the rows of a table.
 pub const ROWS_MAX: usize = 40;
 
-/// The runs for the table, renamed after their folders if there are too many scenarios.
-pub fn by_folder(runs: &[RunSummary]) -> Vec<RunSummary> {
+/// The runs for the table, renamed after their directories if there are too many scenarios.
+pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let scenarios = BTreeSet::from_iter(runs.iter().map(|run| run.scenario.as_str()));
     if scenarios.len() <= ROWS_MAX {
         return runs.to_vec();
     }
-    let folder = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
+    let directory = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
-        *counts.entry(folder).or_default() += 1;
+    for directory in scenarios.iter().filter_map(|scenario| directory(scenario)) {
+        *counts.entry(directory).or_default() += 1;
     }
     let row = |run: &RunSummary| {
-        let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
+        let counted = directory(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
         let mut row = run.clone();
         row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
         row.scenario = counted.unwrap_or(row.scenario);
@@ -136,13 +136,13 @@ pub fn table(runs: &[RunSummary], colours: Colours) -> String {
     renamed_table(runs, &Tally::of(runs), colours)
 }
 
-/// The same, with a row for each folder if there are many scenarios. Not if one was skipped: its
+/// The same, with a row for each directory if there are many scenarios. Not if one was skipped: its
 /// row has the reason.
 pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
     let scenarios = BTreeSet::from_iter(runs.iter().map(|run| &run.scenario));
     match scenarios.len() <= ROWS_MAX || runs.iter().any(RunSummary::was_skipped) {
         true => table(runs, colours),
-        false => renamed_table(&by_folder(runs), &Tally::of(runs), colours),
+        false => renamed_table(&by_directory(runs), &Tally::of(runs), colours),
     }
 }
 
@@ -231,9 +231,9 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     groups
 }
 
-/// Failures by signature: the run count, and the shortest run's explanation, page (in `folder`) and
-/// replay command.
-pub fn failures(runs: &[RunSummary], folder: &str) -> String {
+/// Failures by signature: the run count, and the shortest run's explanation, page (in `directory`)
+/// and replay command.
+pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     let mut text = String::new();
     for group in groups(runs) {
         let Some(first) = group.runs.first() else { continue };
@@ -273,11 +273,11 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
             }
         }
         if let Some(page) = first.small.as_ref().map(|it| &it.page).or(first.page.as_ref()) {
-            let _ = writeln!(text, "  {folder}/{page}");
+            let _ = writeln!(text, "  {directory}/{page}");
         }
-        text.extend(evidence(first, folder).map(|line| format!("  {line}\n")));
+        text.extend(evidence(first, directory).map(|line| format!("  {line}\n")));
         if let Some(small) = &first.small {
-            let file = format!("{folder}/{}", small.scenario);
+            let file = format!("{directory}/{}", small.scenario);
             let _ = writeln!(text, "  {} {}: {file}", small.verb(), small.needs);
             if small.is_unfinished {
                 let command = detsim_results::command::line(["detsim", "shrink", &file]);
@@ -289,14 +289,14 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
     text
 }
 
-/// Where the files of a run's real servers are, if it has a page in `folder`.
-pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
+/// Where the files of a run's real servers are, if it has a page in `directory`.
+pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
     let page = run.page.as_ref().filter(|_| run.has_server_logs)?;
     let servers = run.servers.join(" and ");
-    let files = detsim_record::members_folder(page);
+    let files = detsim_record::members_directory(page);
     // A deterministic run can make its data directories again, and keeps none.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
-    Some(format!("{what} of {servers}: {folder}/{files}"))
+    Some(format!("{what} of {servers}: {directory}/{files}"))
 }
 
 /// What introduces the runs that were repeated to show a warning.

@@ -30,7 +30,7 @@ spec:
       parallelism: 8
       completionMode: Indexed
       activeDeadlineSeconds: 72000
-      # Two pods must never write to one shard's folder.
+      # Two pods must never write to one shard's directory.
       podReplacementPolicy: Failed
       podFailurePolicy:
         rules:

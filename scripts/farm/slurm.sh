@@ -4,9 +4,9 @@
 #   slurm.sh SHARDS ARGUMENTS-OF-DETSIM-NIGHTLY...
 #   SBATCH_TIMELIMIT=5:00:00 slurm.sh 8 --server etcd=/opt/etcd/etcd --budget 4h
 #
-# All nodes need the same `detsim` on the PATH, the same etcd, and the current folder. That folder
-# holds detsim-archive and detsim-muted.txt, under these names, and the reports in nights/.
-# The exit code of the job `detsim-merge` is the night's.
+# All nodes need the same `detsim` on the PATH, the same etcd, and the current directory. That
+# directory holds detsim-archive and detsim-muted.txt, under these names, and the reports in
+# nights/. The exit code of the job `detsim-merge` is the night's.
 #SBATCH --requeue
 #SBATCH --open-mode=append
 set -eu
@@ -23,7 +23,7 @@ submit() {
     # With `afterany`, a shard that never finishes gives a red night, and not a missing one.
     merge=$(sbatch --parsable --job-name=detsim-merge --dependency="afterany:${shards%;*}" \
         --mem=4G --output="$night/merge.log" "$0" merge "$night")
-    printf '%s\n' "shards ${shards%;*}" "merge ${merge%;*}" "folder $night"
+    printf '%s\n' "shards ${shards%;*}" "merge ${merge%;*}" "directory $night"
 }
 
 # The exit code cannot tell, because a shard that is interrupted after a failure has that code too.

@@ -3,7 +3,7 @@
 //
 //	porcupine OUT
 //
-// Each folder in OUT gets a history.json, and a file VERDICT with the result of Porcupine's check.
+// Each directory in OUT gets a history.json, and a file VERDICT with the result of Porcupine's check.
 package main
 
 import (
@@ -170,10 +170,10 @@ func main() {
 		for _, reads := range []string{"direct", "cached"} {
 			for _, layout := range []string{"lines", "indented", "array"} {
 				history, byKey := o.record(reads == "cached")
-				folder := filepath.Join(os.Args[1], name+"-"+reads+"-"+layout)
-				check(os.MkdirAll(folder, 0o755))
-				check(os.WriteFile(filepath.Join(folder, "history.json"), encode(history, layout), 0o644))
-				check(os.WriteFile(filepath.Join(folder, "VERDICT"), []byte(o.verdict(byKey)), 0o644))
+				directory := filepath.Join(os.Args[1], name+"-"+reads+"-"+layout)
+				check(os.MkdirAll(directory, 0o755))
+				check(os.WriteFile(filepath.Join(directory, "history.json"), encode(history, layout), 0o644))
+				check(os.WriteFile(filepath.Join(directory, "VERDICT"), []byte(o.verdict(byKey)), 0o644))
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func persistedRequests(directories []string) []model.EtcdRequest {
 	return must(report.PersistedRequestsDirs(quiet, directories))
 }
 
-// save moves the report out of the folder that this version names after the test and the time.
+// save moves the report out of the directory that this version names after the test and the time.
 func save(t *testing.T, path string, reports []report.ClientReport) {
 	results := path + ".results"
 	defer os.RemoveAll(results)

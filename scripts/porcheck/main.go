@@ -3,7 +3,7 @@
 // duration of the check alone in microseconds.
 //
 //	porcheck FILE...
-//	porcheck -logs      prints the folder with the histories that Porcupine itself is tested with
+//	porcheck -logs      prints the directory with the histories that Porcupine itself is tested with
 package main
 
 import (
@@ -139,9 +139,9 @@ func logs() (string, error) {
 	info, _ := debug.ReadBuildInfo()
 	for _, dependency := range info.Deps {
 		if dependency.Path == module {
-			folder := filepath.Join(strings.TrimSpace(string(cache)), module+"@"+dependency.Version, "test_data")
-			_, err := os.Stat(folder)
-			return folder, err
+			directory := filepath.Join(strings.TrimSpace(string(cache)), module+"@"+dependency.Version, "test_data")
+			_, err := os.Stat(directory)
+			return directory, err
 		}
 	}
 	return "", fmt.Errorf("built without %s", module)
@@ -149,12 +149,12 @@ func logs() (string, error) {
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == "-logs" {
-		folder, err := logs()
+		directory, err := logs()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
-		fmt.Println(folder)
+		fmt.Println(directory)
 		return
 	}
 	for _, path := range os.Args[1:] {

@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# These two print a line for each library: the folder of its source, a tab, and its title.
+# These two print a line for each library: the directory of its source, a tab, and its title.
 of_rust() {
     local linked
     linked=$(cargo tree --locked -p detsim-cli -p detcd-shell --edges normal,no-proc-macro \
@@ -24,9 +24,9 @@ of_go() {
         xargs go mod download -json | jq -r '[.Dir, "\(.Path) \(.Version)"] | @tsv'
 }
 
-"of_$1" "${@:2}" | while IFS=$'\t' read -r folder title; do
+"of_$1" "${@:2}" | while IFS=$'\t' read -r directory title; do
     printf '\n======== %s\n\n' "$title"
-    cd "$folder"
+    cd "$directory"
     find . -type f -regextype egrep -not -regex '.*\.(rs|go)' \
         -iregex '.*/((un)?licen[cs]e|copying|copyright|notice)[^/]*' -print0 |
         sort -z | xargs -0r tail -v -n +1 | grep -a '' ||

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Makes the files of a release in target/dist. README.md, beside this script, describes them.
 #
-#   scripts/release/make.sh [--from FOLDER] [--base IMAGE] [--tag TAG]
+#   scripts/release/make.sh [--from DIRECTORY] [--base IMAGE] [--tag TAG]
 #
-#   --from   packs the detsim, detcd and detcdutl of this folder, instead of building them
+#   --from   packs the detsim, detcd and detcdutl of this directory, instead of building them
 #   --base   builds the image on this Debian, instead of the one that the Dockerfile names
 #   --tag    fails unless this is the version's tag, and the changelog has a section for it
 set -euo pipefail

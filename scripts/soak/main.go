@@ -38,7 +38,7 @@ import (
 
 var (
 	server  = flag.String("server", "", "the server's binary")
-	dir     = flag.String("dir", "", "a new folder for data and logs")
+	dir     = flag.String("dir", "", "a new directory for data and logs")
 	minutes = flag.Int("minutes", 60, "how long the load lasts")
 	objects = flag.Int("objects", 60000, "how many objects of 2 to 8 KB there are")
 	rate    = flag.Int("rate", 300, "updates per second")

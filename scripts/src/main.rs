@@ -14,7 +14,7 @@ usage: cargo run --bin scripts -- VERB
   coverage A..B   counts, for each line of the server, the generated seeds that run it";
 
 fn main() -> ExitCode {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a directory");
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let tree = || Tree::read(root).map_err(|error| error.to_string());
     let has_passed = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {

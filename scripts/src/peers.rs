@@ -50,7 +50,7 @@ pub fn of_release(binary: &str, release: &str) -> PathBuf {
     installed("peers.sh", arguments, &format!("{binary}-{release}="))
 }
 
-/// One of our Go programs, by its folder in `scripts`. Panics as `of_release` does.
+/// One of our Go programs, by its directory in `scripts`. Panics as `of_release` does.
 pub fn go_program(name: &str) -> PathBuf {
     installed(&format!("{name}/build.sh"), &[], "")
 }

@@ -1,11 +1,11 @@
 //! Compares the time and memory of startup, save and restore with real etcd's, on large databases.
 //! Both sides use the same snapshot, in turn, each in its own process.
 //!
-//!     cargo bench -p tests --bench databases -- --size 1024 --rounds 3 --etcd FOLDER
+//!     cargo bench -p tests --bench databases -- --size 1024 --rounds 3 --etcd DIRECTORY
 //!
-//! The size is the database's, in MiB. FOLDER holds `etcd`, `etcdctl` and `etcdutl`; without it,
-//! only detcd is measured. `--work FOLDER` sets the working directory. Startup is timed until all
-//! data is in memory and the member runs; for etcd, until it logs `starting etcd server`.
+//! The size is the database's, in MiB. DIRECTORY holds `etcd`, `etcdctl` and `etcdutl`; without it,
+//! only detcd is measured. `--work DIRECTORY` sets the working directory. Startup is timed until
+//! all data is in memory and the member runs; for etcd, until it logs `starting etcd server`.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -69,7 +69,7 @@ fn main() {
     let mebibytes: u64 = value("--size").map_or(256, |it| it.parse().expect("--size in MiB"));
     let rounds: usize = value("--rounds").map_or(3, |it| it.parse().expect("--rounds"));
     let etcd = value("--etcd").map(PathBuf::from);
-    fs::create_dir_all(&work).expect("a folder to work in");
+    fs::create_dir_all(&work).expect("a directory to work in");
     make(&work, mebibytes << 20);
     let size = fs::metadata(work.join("source/db")).expect("it was made").len();
     println!("a database of {:.0} MiB, {rounds} rounds, medians", size as f64 / 1_048_576.0);
@@ -222,15 +222,15 @@ fn start(disk: &Arc<dyn Disk>) {
 }
 
 /// Saves, restores and starts with etcd's binaries. Returns the costs in the order of our phases.
-fn theirs_in_turn(folder: &Path, work: &Path) -> [Cost; 3] {
+fn theirs_in_turn(directory: &Path, work: &Path) -> [Cost; 3] {
     let _may_not_be_there = fs::remove_dir_all(work.join("theirs"));
     let url = format!("n1={PEER_URL}");
-    let mut command = Command::new(folder.join("etcdutl"));
+    let mut command = Command::new(directory.join("etcdutl"));
     command.args(["snapshot", "restore", "saved", "--data-dir", "theirs", "--name", "n1"]);
     command.args(["--initial-cluster", &url, "--initial-advertise-peer-urls", PEER_URL]);
     let restored = until_it_ends(command.current_dir(work));
-    let (mut server, started) = etcd(folder, work);
-    let mut command = Command::new(folder.join("etcdctl"));
+    let (mut server, started) = etcd(directory, work);
+    let mut command = Command::new(directory.join("etcdctl"));
     command.args(["--endpoints", CLIENT_URL, "--command-timeout=10m", "snapshot", "save"]);
     let saved = until_it_ends(command.arg("saved-by-etcd").current_dir(work));
     server.kill().expect("it runs");
@@ -252,7 +252,7 @@ fn until_it_ends(command: &mut Command) -> Cost {
     }
 }
 
-fn etcd(folder: &Path, work: &Path) -> (Child, Cost) {
+fn etcd(directory: &Path, work: &Path) -> (Child, Cost) {
     let url = format!("n1={PEER_URL}");
     let settings: [(&str, &str); 8] = [
         ("--name", "n1"),
@@ -265,7 +265,7 @@ fn etcd(folder: &Path, work: &Path) -> (Child, Cost) {
         ("--quota-backend-bytes", "17179869184"),
     ];
     let begun = Instant::now();
-    let mut command = Command::new(folder.join("etcd"));
+    let mut command = Command::new(directory.join("etcd"));
     command.args(settings.iter().flat_map(|(name, value)| [OsStr::new(name), OsStr::new(value)]));
     let mut child = command
         .current_dir(work)

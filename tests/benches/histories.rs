@@ -57,8 +57,8 @@ fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("Go's module cache has the histories");
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("Go's module cache has the histories");
     let mut files: Vec<PathBuf> = entries.map(|it| it.expect("it is readable").path()).collect();
     files.retain(|path| fs::metadata(path).is_ok_and(|it| it.len() > 0));
     files.sort();

@@ -43,7 +43,7 @@ await() {
     done
 }
 
-# The runs in a folder's log, as lines of scenario, seed and verdict.
+# The runs in a directory's log, as lines of scenario, seed and verdict.
 runs() { jq -r '.outline // empty | "\(.scenario) \(.seed) \(.verdict)"' "$1/sweep.jsonl"; }
 
 # The first night has 60 seeds in two shards. The first shard also runs `bug.scenario`, before its
@@ -55,7 +55,7 @@ first_night=(sound.scenario bug.scenario --seeds=60 --shrink=0s)
 
 is_halfway() { [ "$(wc -l <"$1/sweep.jsonl")" -ge 15 ]; }
 
-# check_first_night FOLDER LOG-OF-THE-EVICTED-SHARD
+# check_first_night DIRECTORY LOG-OF-THE-EVICTED-SHARD
 check_first_night() {
     grep -E '^resuming after [12][0-9] runs' "$2" || fail "the shard did not resume halfway"
     same "each seed ran once, and the eviction failed none" \

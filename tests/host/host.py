@@ -80,7 +80,7 @@ class Member:
 
 
 class Disk:
-    """A file system of 200 MB in the folder `disk`."""
+    """A file system of 200 MB in the directory `disk`."""
 
     def __init__(self):
         shell("mkdir disk && mount -t tmpfs -o size=200m tmpfs disk")
@@ -90,7 +90,7 @@ class Disk:
         return status.f_bavail * status.f_frsize
 
     def leave(self, free):
-        """Removes the folder `scratch`, and fills the disk except for so many bytes."""
+        """Removes the directory `scratch`, and fills the disk except for so many bytes."""
         shell("rm -rf disk/filler disk/scratch")
         shell(f"fallocate -l {self.free() - free} disk/filler")
 

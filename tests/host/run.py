@@ -23,11 +23,11 @@ UNSHARE = "unshare --map-root-user --net --mount --pid --fork --kill-child --mou
 
 def answers(case, server):
     """Runs a case in new namespaces."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         command = [*UNSHARE, sys.executable, os.path.abspath(__file__), "--inside", case, server]
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=600)
+        done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=600)
         if done.returncode != 0:
-            logs = subprocess.getoutput(f"tail -n 5 {folder}/*.log")
+            logs = subprocess.getoutput(f"tail -n 5 {directory}/*.log")
             print(f"{case} with {server}:\n{done.stderr}{logs}", file=sys.stderr)
             return {}
         return json.loads(done.stdout)

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs the programs of this folder from seeds, each seed twice. Every run must pass, and repeat with
-# the same hash. A run that is skipped or undecided counts as a failure.
+# Runs the programs of this directory from seeds, each seed twice. Every run must pass, and repeat
+# with the same hash. A run that is skipped or undecided counts as a failure.
 #
 #   tests/programs/run.sh [--seeds 1..50] [--without LANGUAGE]... DETSIM [NAME...] [-- OPTION...]
 #       LANGUAGE is python, node, java or go
-#       NAME is a scenario of this folder, such as `node`; by default, all of them
+#       NAME is a scenario of this directory, such as `node`; by default, all of them
 #       OPTION is passed to `detsim run`
 #
 # What the programs need is installed at pinned versions in $XDG_CACHE_HOME/detsim-programs, where

@@ -16,13 +16,13 @@ const STEPS_MAX: u64 = 200_000;
 /// The histories of the Porcupine version that `porcheck` was built with, if Go still caches them.
 fn histories(porcheck: &Path) -> Option<Vec<PathBuf>> {
     let output = Command::new(porcheck).arg("-logs").output().unwrap();
-    let folder = PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end());
-    let in_folder = |kind: &str| {
-        let entries = fs::read_dir(folder.join(kind)).unwrap();
+    let directory = PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end());
+    let in_directory = |kind: &str| {
+        let entries = fs::read_dir(directory.join(kind)).unwrap();
         entries.map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
     };
     let mut files: Vec<PathBuf> =
-        output.status.success().then(|| ["jepsen", "kv"].map(in_folder).concat())?;
+        output.status.success().then(|| ["jepsen", "kv"].map(in_directory).concat())?;
     // One log is empty, because the cluster did not start in that run.
     files.retain(|path| fs::metadata(path).unwrap().len() > 0);
     files.sort();

@@ -18,14 +18,14 @@ const ROWS: u64 = 3_000;
 const BUCKET: &str = "key";
 
 /// A temporary directory, removed if the test passes.
-pub struct Folder(pub PathBuf);
+pub struct TemporaryDirectory(pub PathBuf);
 
-impl Folder {
-    pub fn new(name: &str) -> Folder {
-        let folder = format!("detcd-mapped-{name}-{}", std::process::id());
-        let folder = Folder(std::env::temp_dir().join(folder));
-        let _ = std::fs::remove_dir_all(&folder.0);
-        folder
+impl TemporaryDirectory {
+    pub fn new(name: &str) -> TemporaryDirectory {
+        let directory = format!("detcd-mapped-{name}-{}", std::process::id());
+        let directory = TemporaryDirectory(std::env::temp_dir().join(directory));
+        let _ = std::fs::remove_dir_all(&directory.0);
+        directory
     }
 
     pub fn disk(&self) -> Arc<dyn Disk> {
@@ -66,13 +66,13 @@ fn read(bolt: &Bolt) -> Vec<(Vec<u8>, Bytes)> {
 #[test]
 fn values_outlive_the_pages_that_they_were_read_from() {
     for (seed, page_bytes) in [(1, 512), (2, 4096), (3, 16_384)] {
-        let folder = Folder::new(&format!("outlive-{page_bytes}"));
+        let directory = TemporaryDirectory::new(&format!("outlive-{page_bytes}"));
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let mut bolt = Bolt::create(folder.disk(), "d/db", options(page_bytes)).unwrap();
+        let mut bolt = Bolt::create(directory.disk(), "d/db", options(page_bytes)).unwrap();
         bolt.create_buckets(&[BUCKET]).unwrap();
         commit(&mut bolt, &mut random, 2 * ROWS);
         drop(bolt);
-        let mut bolt = Bolt::open_mapped(folder.disk(), "d/db", options(page_bytes)).unwrap();
+        let mut bolt = Bolt::open_mapped(directory.disk(), "d/db", options(page_bytes)).unwrap();
         let mut held = read(&bolt);
         assert!(held.len() > ROWS as usize / 2);
         let copies: BTreeMap<Vec<u8>, Vec<u8>> =
@@ -88,36 +88,36 @@ fn values_outlive_the_pages_that_they_were_read_from() {
         let is_old =
             |row: &&(Vec<u8>, Bytes)| copies.get(&row.0).is_some_and(|copy| *copy == row.1);
         assert!(now.iter().filter(is_old).count() < now.len() / 2, "it was rewritten");
-        bolt.compact_into(folder.disk(), "d/copy", options(page_bytes)).unwrap();
-        folder.disk().rename("d/copy", "d/db").unwrap();
+        bolt.compact_into(directory.disk(), "d/copy", options(page_bytes)).unwrap();
+        directory.disk().rename("d/copy", "d/db").unwrap();
         drop(bolt);
         assert!(unchanged(&held), "{page_bytes}: its file is gone");
-        let bolt = Bolt::open_mapped(folder.disk(), "d/db", options(page_bytes)).unwrap();
+        let bolt = Bolt::open_mapped(directory.disk(), "d/db", options(page_bytes)).unwrap();
         assert_eq!(read(&bolt), now);
         assert!(bolt.check().unwrap().is_empty());
         drop(bolt);
-        std::fs::remove_dir_all(&folder.0).unwrap();
+        std::fs::remove_dir_all(&directory.0).unwrap();
         assert!(unchanged(&held));
     }
 }
 
 #[test]
 fn later_writes_through_another_handle_do_not_change_values_already_read() {
-    let folder = Folder::new("handles");
+    let directory = TemporaryDirectory::new("handles");
     let mut random = ChaCha8Rng::seed_from_u64(4);
-    let mut bolt = Bolt::create(folder.disk(), "d/db", options(4096)).unwrap();
+    let mut bolt = Bolt::create(directory.disk(), "d/db", options(4096)).unwrap();
     bolt.create_buckets(&[BUCKET]).unwrap();
     commit(&mut bolt, &mut random, ROWS);
     drop(bolt);
-    let bolt = Bolt::open_mapped(folder.disk(), "d/db", options(4096)).unwrap();
+    let bolt = Bolt::open_mapped(directory.disk(), "d/db", options(4096)).unwrap();
     let held = read(&bolt);
     drop(bolt);
     let copies: Vec<Vec<u8>> = held.iter().map(|(_, value)| value.to_vec()).collect();
-    let mut bolt = Bolt::open_mapped(folder.disk(), "d/db", options(4096)).unwrap();
+    let mut bolt = Bolt::open_mapped(directory.disk(), "d/db", options(4096)).unwrap();
     for _ in 0..20 {
         commit(&mut bolt, &mut random, ROWS);
     }
     assert!(held.iter().zip(&copies).all(|((_, value), copy)| value == copy));
     drop(bolt);
-    std::fs::remove_dir_all(&folder.0).unwrap();
+    std::fs::remove_dir_all(&directory.0).unwrap();
 }

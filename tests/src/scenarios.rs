@@ -17,12 +17,12 @@ fn root() -> PathBuf {
 /// All scenarios: name and text, in the order of names.
 fn shipped() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    let mut folders = vec![root()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).expect("the folder is there") {
+    let mut directories = vec![root()];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).expect("the directory is there") {
             let path = entry.expect("it can be read").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "scenario") {
                 let name = path.strip_prefix(root()).expect("below").with_extension("");
                 let text = std::fs::read_to_string(&path).expect("it can be read");

@@ -16,12 +16,12 @@ use detcd::stored::Pins;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::mapped::{Folder, options};
+use crate::mapped::{TemporaryDirectory, options};
 
 const PATH: &str = "d/db";
 
 struct Run {
-    folder: Folder,
+    directory: TemporaryDirectory,
     engine: BoltEngine,
     database: Database,
     store: Store,
@@ -60,16 +60,16 @@ impl Run {
     }
 
     fn archiving(name: &str, page_bytes: u32, archiving: Archiving) -> Run {
-        let folder = Folder::new(&format!("stored-{name}-{page_bytes}"));
+        let directory = TemporaryDirectory::new(&format!("stored-{name}-{page_bytes}"));
         let engine = BoltEngine::new(options(page_bytes));
-        engine.create(&folder.disk(), PATH).unwrap();
-        let database = engine.open(&folder.disk(), PATH).unwrap();
+        engine.create(&directory.disk(), PATH).unwrap();
+        let database = engine.open(&directory.disk(), PATH).unwrap();
         let config = LessorConfig { ttl_seconds_min: 1, retry: Duration::ZERO, checkpoint: false };
         let store = Store::new();
         let twin = Store::new();
         let lessor = Lessor::new(config);
         let random = ChaCha8Rng::seed_from_u64(page_bytes.into());
-        let mut run = Run { folder, engine, database, store, twin, lessor, random, archiving };
+        let mut run = Run { directory, engine, database, store, twin, lessor, random, archiving };
         run.load();
         run
     }
@@ -126,8 +126,8 @@ impl Run {
 
     fn defragment(&mut self) {
         self.database.copy_into("d/copy").unwrap();
-        self.folder.disk().rename("d/copy", PATH).unwrap();
-        let mut copy = self.engine.open(&self.folder.disk(), PATH).unwrap();
+        self.directory.disk().rename("d/copy", PATH).unwrap();
+        let mut copy = self.engine.open(&self.directory.disk(), PATH).unwrap();
         copy.inherit(&self.database).unwrap();
         self.database = copy;
     }
@@ -146,13 +146,13 @@ impl Run {
     }
 
     fn file(&self) -> std::fs::File {
-        std::fs::File::options().write(true).open(self.folder.0.join(PATH)).unwrap()
+        std::fs::File::options().write(true).open(self.directory.0.join(PATH)).unwrap()
     }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder.0);
+        let _ = std::fs::remove_dir_all(&self.directory.0);
     }
 }
 

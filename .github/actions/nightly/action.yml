@@ -12,7 +12,7 @@ inputs:
     description: If true, merges the shards that earlier jobs of this workflow ran
     default: "false"
   downloads:
-    description: The URL of a folder with the release's files, if you keep a mirror
+    description: The URL of a directory with the release's files, if you keep a mirror
 runs:
   using: composite
   steps:

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs a night, a shard or a merge into the folder $OUT. action.yml describes the other variables.
+# Runs a night, a shard or a merge into the directory $OUT. action.yml describes the other
+# variables.
 set -euo pipefail
 
 # xargs splits words as a shell does, but executes nothing in them.

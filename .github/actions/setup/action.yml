@@ -2,7 +2,7 @@ name: Set up detsim
 description: Installs detsim, detcd and detcdutl from the release of this action's version.
 inputs:
   downloads:
-    description: The URL of a folder with the release's files, if you keep a mirror
+    description: The URL of a directory with the release's files, if you keep a mirror
 runs:
   using: composite
   steps:

@@ -27,8 +27,8 @@ const TEXT_CHARS_MAX: usize = 2_500;
 #[derive(Debug, Serialize)]
 struct Row(u64, MemberIndex, LogLevel, String, String);
 
-/// The section; nothing if the run has no logs. `folder` has the files, relative to the page.
-pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
+/// The section; nothing if the run has no logs. `directory` has the files, relative to the page.
+pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Markup {
     let logs = &run.evidence.logs;
     if logs.is_empty() {
         return html! {};
@@ -67,19 +67,19 @@ pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
                     @if dropped > 0 { "The " (grouped(dropped)) " oldest lines were not recorded." }
                 }
             }
-            @if let Some(folder) = folder { (files(run, folder)) }
+            @if let Some(directory) = directory { (files(run, directory)) }
             (embedded("logs-data", &rows))
         }
     }
 }
 
 /// Links to each member's log, and to its data directories if they were kept.
-fn files(run: &RunRecord, folder: &str) -> Markup {
+fn files(run: &RunRecord, directory: &str) -> Markup {
     let members = MemberIndex::enumerate(run.history.members.iter().zip(&run.evidence.logs));
     html! {
         ul.files {
             @for (member, (name, log)) in members {
-                @let stem = format!("{folder}/{}", file_stem(name, member));
+                @let stem = format!("{directory}/{}", file_stem(name, member));
                 li {
                     b { (name.0) }
                     @if !log.servers.is_empty() { " (" (log.servers.join(", then ")) ")" }

@@ -57,8 +57,8 @@ pub fn page_with(run: &RunRecord, command: &str) -> String {
     page_beside(run, command, None)
 }
 
-/// Like `page_with`, with links to the members' files in `folder`, a path relative to the page.
-pub fn page_beside(run: &RunRecord, command: &str, folder: Option<&str>) -> String {
+/// Like `page_with`, with links to the members' files in `directory`, a path relative to the page.
+pub fn page_beside(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
     let story = Story::of(run);
     let findings = run.findings.iter().chain(&run.expected);
     let proving: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
@@ -74,7 +74,7 @@ pub fn page_beside(run: &RunRecord, command: &str, folder: Option<&str>) -> Stri
             (order::section(run, &story.names))
             (certainty::section(run, &story))
             (PreEscaped(include_str!("frame.html")))
-            (logs::section(run, &story.names, folder))
+            (logs::section(run, &story.names, directory))
             (goroutines::section(run))
             (sections::checks(run))
             @if run.source.is_none() { (sections::plan(run)) }

@@ -371,7 +371,7 @@ impl Report {
         own.map(|decision| decision.title.clone()).chain(row.sentences()).collect()
     }
 
-    /// One JSON object. Paths are relative to the report's folder.
+    /// One JSON object. Paths are relative to the report's directory.
     pub fn json(&self) -> String {
         let outage = |Downtime { lasts, has_ended }| {
             let nanos = lasts.as_nanos() as u64;

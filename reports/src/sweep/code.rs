@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use crate::cells;
 use crate::render::table::{Column, Table};
 
-/// The name of the profile in a sweep's folder.
+/// The name of the profile in a sweep's directory.
 pub const PROFILE: &str = "cover.out";
 
 fn share(lines: &Lines<'_>, has_file: impl Fn(&str) -> bool) -> Share {

@@ -3,7 +3,7 @@
 #
 #   scripts/release/book/build.sh [PARENT]
 #
-# Replaces the folder `book` in PARENT, by default in `target`. Needs Python and micromamba.
+# Replaces the directory `book` in PARENT, by default in `target`. Needs Python and micromamba.
 set -euo pipefail
 book=$(realpath -m "${1:-$(dirname "$0")/../../../target}/book")
 cd "$(dirname "$0")/../../.."

@@ -1,4 +1,4 @@
-"""Copies the documents into a folder for mdBook, and writes their table of contents.
+"""Copies the documents into a directory for mdBook, and writes their table of contents.
 
 docs/README.md gives the order. Other documents follow if a chapter links to them. The files that
 chapters link to are copied too, so that the book needs no clone of the repository.
@@ -45,7 +45,7 @@ def publish(path):
     if path.suffix == ".png":
         shutil.copy(path, place(path))
         return path
-    # A browser would download a source file, and a web server may refuse to list a folder.
+    # A browser would download a source file, and a web server may refuse to list a directory.
     if path.is_dir():
         files = (file for file in FILES if path in file.parents and file.suffix != ".md")
         body = "\n".join(f'<a href="{address(path, file)}">{file}</a>' for file in files)

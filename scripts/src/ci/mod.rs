@@ -114,7 +114,7 @@ fn run_jobs(
     background: Vec<&Job>,
 ) -> Result<bool, String> {
     let program = std::env::current_exe().expect("a process may know its own file");
-    let built = program.parent().expect("a file is in a folder");
+    let built = program.parent().expect("a file is in a directory");
     let series = |jobs: Vec<&Job>, is_background| {
         let mut runner = Runner { root, prelude, built, is_background, test_results: Vec::new() };
         let mut ended = Vec::new();

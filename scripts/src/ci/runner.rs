@@ -39,7 +39,7 @@ pub struct Runner<'a> {
     pub root: &'a Path,
     /// Bash code that precedes each step.
     pub prelude: &'a str,
-    /// The folder of Cargo's programs.
+    /// The directory of Cargo's programs.
     pub built: &'a Path,
     /// Whether commands run at the lowest priority.
     pub is_background: bool,

@@ -42,18 +42,18 @@ pub fn seeds(text: &str) -> Option<RangeInclusive<u64>> {
 /// If the build or one of LLVM's tools fails. A seed that fails counts like any other.
 #[expect(clippy::disallowed_methods, reason = "each thread only waits for its processes")]
 pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
-    let folder = root.join("target/coverage");
+    let directory = root.join("target/coverage");
     let tools = llvm_tools()?;
     let mut build = Command::new("cargo");
     build.current_dir(root);
-    build.args(["build", "--bin", "detsim", "--target-dir"]).arg(&folder);
+    build.args(["build", "--bin", "detsim", "--target-dir"]).arg(&directory);
     output(build.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/src/coverage/instrument.sh")))?;
     let left = Mutex::new(seeds.clone());
     let counts = Mutex::new(Counts::new());
     let next = || left.lock().expect("no worker panics").next();
     let work = |worker: usize| -> Result<(), String> {
         while let Some(seed) = next() {
-            let lcov = measure(root, &tools, &folder.join(format!("worker-{worker}")), seed)?;
+            let lcov = measure(root, &tools, &directory.join(format!("worker-{worker}")), seed)?;
             add(&mut counts.lock().expect("no worker panics"), root, &lcov);
             eprint!("seed {seed}\r");
         }
@@ -66,7 +66,7 @@ pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     })?;
     let source = |file: &str| std::fs::read_to_string(root.join(file)).unwrap_or_default();
     let (summary, lines) = report(&counts.into_inner().expect("no worker panics"), &source);
-    let path = folder.join("lines.txt");
+    let path = directory.join("lines.txt");
     std::fs::write(&path, lines).map_err(|error| format!("{}: {error}", path.display()))?;
     println!(
         "seeds {}..{}\n{summary}every line is in target/coverage/lines.txt",
@@ -76,19 +76,19 @@ pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     Ok(())
 }
 
-/// The folder of an `llvm-cov` and an `llvm-profdata` of rustc's own LLVM.
+/// The directory of an `llvm-cov` and an `llvm-profdata` of rustc's own LLVM.
 fn llvm_tools() -> Result<PathBuf, String> {
     let own = output(Command::new("rustc").args(["--print", "target-libdir"]))?;
-    let folder = std::env::var_os("LLVM_TOOLS")
+    let directory = std::env::var_os("LLVM_TOOLS")
         .map_or_else(|| Path::new(own.trim()).with_file_name("bin"), PathBuf::from);
-    if !folder.join("llvm-cov").exists() {
+    if !directory.join("llvm-cov").exists() {
         return Err(format!(
             "{} has no llvm-cov: run `rustup component add llvm-tools`, or set LLVM_TOOLS to a \
-             folder with the LLVM version that `rustc -vV` names",
-            folder.display()
+             directory with the LLVM version that `rustc -vV` names",
+            directory.display()
         ));
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Runs one seed, and returns its lines in the format of lcov. `stem` names the scratch files.

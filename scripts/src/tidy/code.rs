@@ -179,7 +179,8 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 
 impl Ban {
     fn applies(&self, path: &str) -> bool {
-        let begins = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
+        let begins =
+            |directories: &[&str]| directories.iter().any(|directory| path.starts_with(directory));
         begins(self.within)
             && !begins(self.except)
             && !self.except.iter().any(|name| path.ends_with(name))

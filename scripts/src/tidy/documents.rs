@@ -53,13 +53,13 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
     targets.filter(|target| !target.contains("://"))
 }
 
-/// Whether a link in the document `from` names a file, a folder or a heading.
+/// Whether a link in the document `from` names a file, a directory or a heading.
 fn exists(tree: &Tree, from: &str, target: &str) -> bool {
     let (file, heading) = target.split_once('#').unwrap_or((target, ""));
     let path = if file.is_empty() { from.to_owned() } else { resolve(from, file) };
     if heading.is_empty() {
-        let folder = format!("{path}/");
-        return tree.sizes.keys().any(|it| *it == path || it.starts_with(&folder));
+        let directory = format!("{path}/");
+        return tree.sizes.keys().any(|it| *it == path || it.starts_with(&directory));
     }
     let text = tree.texts.get(&path).map_or("", |source| &source.text);
     headings(text).any(|line| anchor(line) == heading)

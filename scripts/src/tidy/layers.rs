@@ -1,6 +1,6 @@
-//! Module layering within a crate or a folder: a module may use only those listed before it, so no
-//! two of them import each other. In a crate without such a list, any order will do, but there must
-//! be one. Tests are exempt.
+//! Module layering within a crate or a directory: a module may use only those listed before it, so
+//! no two of them import each other. In a crate without such a list, any order will do, but there
+//! must be one. Tests are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,19 +143,19 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 /// Reports modules that use a higher layer or are not listed.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    for (folder, order) in LAYERS {
+    for (directory, order) in LAYERS {
         let mut report = |path: &str, line, message| {
             findings.push(Finding { path: path.to_owned(), line, rule: "layer", message });
         };
         let layer = |module: &str| order.iter().position(|known| *known == module);
-        for (name, path, _) in files(tree, folder).filter(|(name, ..)| layer(name).is_none()) {
+        for (name, path, _) in files(tree, directory).filter(|(name, ..)| layer(name).is_none()) {
             report(
                 path,
                 0,
                 format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"),
             );
         }
-        for ((user, used), (path, line)) in imports(tree, folder) {
+        for ((user, used), (path, line)) in imports(tree, directory) {
             if layer(user).is_some() && layer(user) < layer(used) {
                 let what = format!("`{user}` uses `{used}`, which is in a higher layer");
                 report(path, line, format!("{what}: move what both need"));
@@ -184,13 +184,13 @@ pub fn check_cycles(tree: &Tree, findings: &mut Vec<Finding>) {
     }
 }
 
-/// For each module of a folder and each other one that it uses: the first file and line that do.
-fn imports<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<(&'a str, &'a str), (&'a str, usize)> {
-    let reexported = reexported(tree, folder);
-    let modules = BTreeSet::from_iter(files(tree, folder).map(|(module, ..)| module));
+/// For each module of a directory and each other one that it uses: the first file and line that do.
+fn imports<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<(&'a str, &'a str), (&'a str, usize)> {
+    let reexported = reexported(tree, directory);
+    let modules = BTreeSet::from_iter(files(tree, directory).map(|(module, ..)| module));
     let mut imports = BTreeMap::new();
-    for (module, path, code) in files(tree, folder) {
-        for (line, name) in uses(code, &prefixes(folder, &path[folder.len()..])) {
+    for (module, path, code) in files(tree, directory) {
+        for (line, name) in uses(code, &prefixes(directory, &path[directory.len()..])) {
             let used = *reexported.get(name).filter(|_| !modules.contains(name)).unwrap_or(&name);
             if used != module {
                 imports.entry((module, used)).or_insert((path, line));
@@ -200,10 +200,10 @@ fn imports<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<(&'a str, &'a str), (&'
     imports
 }
 
-/// The module, path and code of each file below a folder, but for its root and its tests.
-fn files<'a>(tree: &'a Tree, folder: &str) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
+/// The module, path and code of each file below a directory, but for its root and its tests.
+fn files<'a>(tree: &'a Tree, directory: &str) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
     tree.ending(".rs").filter_map(move |(path, source)| {
-        let file = path.strip_prefix(folder)?;
+        let file = path.strip_prefix(directory)?;
         let module = file.split(['/', '.']).next()?;
         let is_exempt = matches!(module, "lib" | "main" | "mod") || file.contains("tests");
         (!is_exempt).then_some((module, path, source.code.as_str()))
@@ -260,16 +260,17 @@ fn names(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|name| !name.is_empty())
 }
 
-/// For each name that the root of a folder re-exports, the module that it comes from.
-fn reexported<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<&'a str, &'a str> {
-    let roots = ["lib.rs", "mod.rs"].map(|root| tree.texts.get(&format!("{folder}{root}")));
+/// For each name that the root of a directory re-exports, the module that it comes from.
+fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str> {
+    let roots = ["lib.rs", "mod.rs"].map(|root| tree.texts.get(&format!("{directory}{root}")));
     let mut modules = BTreeMap::new();
     for rest in roots.into_iter().flatten().flat_map(|root| root.code.split(" use ").skip(1)) {
         let paths = rest.split(';').next().unwrap_or_default();
         let mut names = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
         if let Some(module) = names.next() {
             modules.extend(names.map(|name| (name, module)));
-            let all = files(tree, folder).filter(|file| paths.ends_with('*') && file.0 == module);
+            let all =
+                files(tree, directory).filter(|file| paths.ends_with('*') && file.0 == module);
             modules
                 .extend(all.flat_map(|(.., code)| public_items(code)).map(|name| (name, module)));
         }
@@ -277,11 +278,11 @@ fn reexported<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<&'a str, &'a str> {
     modules
 }
 
-/// The absolute and the relative path by which `file` names the module of `folder`.
-fn prefixes(folder: &str, file: &str) -> [String; 2] {
+/// The absolute and the relative path by which `file` names the module of `directory`.
+fn prefixes(directory: &str, file: &str) -> [String; 2] {
     // The guest kernel is a crate without a `src`.
-    let folder = folder.trim_start_matches("sim/guest/kernel/");
-    let module = folder.rsplit("src/").next().unwrap_or_default().replace('/', "::");
+    let directory = directory.trim_start_matches("sim/guest/kernel/");
+    let module = directory.rsplit("src/").next().unwrap_or_default().replace('/', "::");
     let depth = file.trim_end_matches("/mod.rs").split('/').count();
     [format!("crate::{module}"), "super::".repeat(depth)]
 }

@@ -13,7 +13,7 @@ const LINES_MAX: usize = 1500;
 const EMPTY_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc"];
 
-const FOLDERS: &[&str] = &[
+const DIRECTORIES: &[&str] = &[
     "server",
     "sim",
     "scenarios",
@@ -70,30 +70,33 @@ fn push(findings: &mut Vec<Finding>, path: &str, rule: &'static str, message: St
     findings.push(Finding { path: path.to_owned(), line: 0, rule, message });
 }
 
-/// Reports folders that have too many files and subfolders, besides the README that lists them.
+/// Reports directories that have too many files and subdirectories, besides the README that lists
+/// them.
 fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
-    let mut folders: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let mut directories: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for path in tree.sizes.keys() {
         for (at, _) in path.match_indices('/') {
             let entry = path[at + 1..].split('/').next().unwrap_or_default();
-            folders.entry(&path[..at]).or_default().insert(entry);
+            directories.entry(&path[..at]).or_default().insert(entry);
         }
     }
-    for (folder, entries) in folders {
+    for (directory, entries) in directories {
         let count = entries.iter().filter(|entry| **entry != "README.md").count();
         // The groups of scenarios are part of the names that users type, and so cannot be nested.
-        if count > ENTRIES_MAX && folder != "scenarios" {
+        if count > ENTRIES_MAX && directory != "scenarios" {
             let message =
-                format!("{count} entries, {ENTRIES_MAX} are allowed: make folders by subject");
-            push(findings, folder, "folder-size", message);
+                format!("{count} entries, {ENTRIES_MAX} are allowed: make directories by subject");
+            push(findings, directory, "directory-size", message);
         }
     }
 }
 
 fn location(path: &str, findings: &mut Vec<Finding>) {
     let message = match path.split_once('/') {
-        Some((folder, _)) if FOLDERS.contains(&folder) => return,
-        Some((folder, _)) => format!("`{folder}/` is none of the folders of ARCHITECTURE.md"),
+        Some((directory, _)) if DIRECTORIES.contains(&directory) => return,
+        Some((directory, _)) => {
+            format!("`{directory}/` is none of the directories of ARCHITECTURE.md")
+        }
         None if path.starts_with('.') || ROOT_FILES.contains(&path) => return,
         None => "the root holds the manifest, five documents and the licence: move it".to_owned(),
     };

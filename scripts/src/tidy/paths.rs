@@ -1,9 +1,9 @@
 //! Checks that each path between backticks in a document or comment names an existing file or
-//! folder. A path may omit its leading folders, and `.rs` or `.scenario`.
+//! directory. A path may omit its leading directories, and `.rs` or `.scenario`.
 //!
 //! etcd keys and rule names also contain slashes. A word therefore counts as a path only if it has
-//! a source file's extension or starts with one of our folders. A word with a hyphen may be a rule
-//! name, so its folder must be at the repository's root.
+//! a source file's extension or starts with one of our directories. A word with a hyphen may be a
+//! rule name, so its directory must be at the repository's root.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::text::SELF;
 use super::tree::Source;
 use super::{Finding, Tree};
 
-/// The folder whose texts are about other software.
+/// The directory whose texts are about other software.
 const FINDINGS: &str = "findings/";
 
 /// What looks like a path of ours and is none, with all below it.
@@ -38,12 +38,12 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let scenarios: Vec<String> = tree.sizes.keys().filter_map(|path| scenario(path)).collect();
     let mut known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
     known.extend(scenarios.iter().map(String::as_str));
-    let folders: BTreeSet<&str> =
+    let directories: BTreeSet<&str> =
         tree.sizes.keys().flat_map(|path| path.rsplit('/').skip(1)).collect();
     let roots: BTreeSet<&str> =
         tree.sizes.keys().filter_map(|path| Some(path.split_once('/')?.0)).collect();
     let is_path = |word: &str| {
-        let firsts = if word.contains('-') { &roots } else { &folders };
+        let firsts = if word.contains('-') { &roots } else { &directories };
         let is_source = [".rs", ".sh"].iter().any(|end| word.ends_with(end) && word != *end);
         is_source || word.split_once('/').is_some_and(|(first, _)| firsts.contains(first))
     };
@@ -64,17 +64,17 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Every way to name a file or one of its folders.
+/// Every way to name a file or one of its directories.
 fn names(path: &str) -> impl Iterator<Item = &str> {
-    let folders = path.match_indices('/').map(|(at, _)| &path[..at]);
+    let directories = path.match_indices('/').map(|(at, _)| &path[..at]);
     let stems = [".rs", ".scenario"].into_iter().filter_map(|end| path.strip_suffix(end));
-    folders
+    directories
         .chain(stems)
         .chain([path])
         .flat_map(|whole| whole.match_indices('/').map(|(at, _)| &whole[at + 1..]).chain([whole]))
 }
 
-/// The name of a scenario in a folder within its group, which leaves that folder out.
+/// The name of a scenario in a directory within its group, which leaves that directory out.
 fn scenario(path: &str) -> Option<String> {
     let (group, rest) = path.strip_prefix("scenarios/")?.split_once('/')?;
     Some(format!("{group}/{}", rest.strip_suffix(".scenario")?.rsplit_once('/')?.1))

@@ -1,9 +1,10 @@
 //! Checks the form of the scripts in `findings/`, which CI cannot run. Each script must be in a
-//! subject's folder, source the shared code, describe its finding in a header, and be in the index.
+//! subject's directory, source the shared code, describe its finding in a header, and be in the
+//! index.
 
 use super::{Finding, Tree};
 
-const FOLDER: &str = "findings/";
+const DIRECTORY: &str = "findings/";
 const LIST: &str = "findings/README.md";
 
 /// Shared helper code, not a finding.
@@ -16,7 +17,7 @@ const ANSWERS: [&str; 3] = ["# Expected: ", "# Instead: ", "# Why it matters: "]
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let list = tree.texts.get(LIST).map_or("", |source| &source.text);
     for path in tree.sizes.keys().filter(|path| ![LIST, SHARED].contains(&path.as_str())) {
-        let Some(name) = path.strip_prefix(FOLDER) else { continue };
+        let Some(name) = path.strip_prefix(DIRECTORY) else { continue };
         if !name.ends_with(".sh") {
             push(findings, path, "findings/ holds scripts and their list only".to_owned());
             continue;
@@ -28,9 +29,9 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         let depth = name.matches('/').count();
         let source = format!("source \"$(dirname \"$0\")/{}lib.sh\"", "../".repeat(depth));
         if depth == 0 {
-            push(findings, path, "move it into the folder of its subject".to_owned());
+            push(findings, path, "move it into the directory of its subject".to_owned());
         } else if !text.lines().any(|line| line == source) {
-            push(findings, path, format!("get its temporary folder with `{source}`"));
+            push(findings, path, format!("get its temporary directory with `{source}`"));
         }
         let header: Vec<&str> = text.lines().take_while(|line| line.starts_with('#')).collect();
         for answer in ANSWERS {
@@ -40,7 +41,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         }
     }
     for name in list.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-        if name.ends_with(".sh") && !tree.sizes.contains_key(&format!("{FOLDER}{name}")) {
+        if name.ends_with(".sh") && !tree.sizes.contains_key(&format!("{DIRECTORY}{name}")) {
             push(findings, LIST, format!("`{name}` is not there: remove it from the list"));
         }
     }

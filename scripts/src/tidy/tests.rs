@@ -20,9 +20,9 @@ fn tree(fixture: &str) -> Tree {
                 None => content.push_str(&format!("{}\n", line.replace('·', " "))),
             }
         }
-        let (folder, names) = path.split_once('{').unwrap_or(("", path));
+        let (directory, names) = path.split_once('{').unwrap_or(("", path));
         for name in names.trim_end_matches('}').split(',') {
-            tree.add(&format!("{folder}{name}"), content.clone().into_bytes());
+            tree.add(&format!("{directory}{name}"), content.clone().into_bytes());
         }
     }
     tree

@@ -48,7 +48,7 @@ impl fmt::Debug for SourceLine {
     }
 }
 
-/// The last folder, the file and the line, as in etcd's `caller`.
+/// The last directory, the file and the line, as in etcd's `caller`.
 impl fmt::Display for SourceLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.0.file();

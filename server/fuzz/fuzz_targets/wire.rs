@@ -1,5 +1,5 @@
 //! Runs a fuzz target from `server/wire/examples/fuzz` under libFuzzer. `FUZZ_TARGET` selects the
-//! target. Its valid sample messages are first written to the corpus folder, `FUZZ_CORPUS`.
+//! target. Its valid sample messages are first written to the corpus directory, `FUZZ_CORPUS`.
 #![no_main]
 
 #[path = "../../wire/examples/fuzz/targets/mod.rs"]

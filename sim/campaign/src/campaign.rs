@@ -8,7 +8,7 @@ use detsim_record::{RunRecord, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::demands::Gate;
-use crate::folder::Folder;
+use crate::output_directory::OutputDirectory;
 use crate::progress::Goal;
 use crate::seeds::Seeds;
 use crate::workers::Workers;
@@ -31,7 +31,7 @@ pub struct Campaign {
     /// What does the runs.
     pub workers: Workers,
     /// Where the reports go.
-    pub folder: Arc<Folder>,
+    pub directory: Arc<OutputDirectory>,
     /// What is demanded of the runs.
     pub gate: Gate,
     /// Its state when this process took it up, if it can be resumed.
@@ -57,21 +57,29 @@ struct Unfinished {
 }
 
 impl Campaign {
-    /// The file that a resumable campaign keeps in its folder until it has finished.
+    /// The file that a resumable campaign keeps in its directory until it has finished.
     pub const UNFINISHED: &str = "unfinished.json";
 
     /// A campaign that has run nothing yet.
-    pub fn new(workers: Workers, folder: impl Into<Arc<Folder>>, gate: Gate) -> Campaign {
-        Campaign { workers, folder: folder.into(), gate, unfinished: None }
+    pub fn new(
+        workers: Workers,
+        directory: impl Into<Arc<OutputDirectory>>,
+        gate: Gate,
+    ) -> Campaign {
+        Campaign { workers, directory: directory.into(), gate, unfinished: None }
     }
 
     /// Begins the campaign of the job with this name, in the context's directory or a new one.
     ///
     /// # Errors
     ///
-    /// As [`Folder::open`].
+    /// As [`OutputDirectory::open`].
     pub fn open(context: &Context, job: &str, gate: Gate) -> Result<Campaign, Usage> {
-        Ok(Campaign::new(context.workers(), Folder::open(context.out.as_deref(), job)?, gate))
+        Ok(Campaign::new(
+            context.workers(),
+            OutputDirectory::open(context.out.as_deref(), job)?,
+            gate,
+        ))
     }
 
     /// Shows a run to the monitor, with the verdict that the gate gives it.
@@ -92,9 +100,9 @@ impl Campaign {
         campaign
     }
 
-    /// If a folder holds an unfinished campaign with this key: the time that it has spent.
-    pub fn find_unfinished(folder: &Path, key: &str) -> Option<Duration> {
-        let saved = std::fs::read(folder.join(Campaign::UNFINISHED)).ok()?;
+    /// If a directory holds an unfinished campaign with this key: the time that it has spent.
+    pub fn find_unfinished(directory: &Path, key: &str) -> Option<Duration> {
+        let saved = std::fs::read(directory.join(Campaign::UNFINISHED)).ok()?;
         let saved: Unfinished = serde_json::from_slice(&saved).ok()?;
         (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
@@ -103,7 +111,7 @@ impl Campaign {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += seconds;
             let text = serde_json::to_string(&state).expect("it is plain data");
-            self.folder.note(self.folder.put(Campaign::UNFINISHED, text));
+            self.directory.note(self.directory.put(Campaign::UNFINISHED, text));
         }
     }
 
@@ -149,14 +157,15 @@ impl Campaign {
     /// results. It has not succeeded if a report is missing, or if it was interrupted.
     pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
-            self.folder.note(std::fs::remove_file(self.folder.path().join(Campaign::UNFINISHED)));
+            self.directory
+                .note(std::fs::remove_file(self.directory.path().join(Campaign::UNFINISHED)));
         }
-        let write_error = self.folder.write_error().map(str::to_owned);
+        let write_error = self.directory.write_error().map(str::to_owned);
         let exit_code = match code {
             0 if write_error.is_some() => Verdict::Harness.exit_code(),
             _ => interrupt::exit_code(code),
         };
-        Conclusion { exit_code, directory: self.folder.path().to_owned(), write_error }
+        Conclusion { exit_code, directory: self.directory.path().to_owned(), write_error }
     }
 }
 
@@ -203,7 +212,7 @@ mod tests {
     #[test]
     fn a_resumed_campaign_has_only_the_rest_of_its_budget() {
         let campaign = campaign("resumed").resumable("tonight".to_owned(), HOUR);
-        let find = |key| Campaign::find_unfinished(campaign.folder.path(), key);
+        let find = |key| Campaign::find_unfinished(campaign.directory.path(), key);
         assert_eq!([find("tonight"), find("tomorrow")], [Some(HOUR), None]);
         assert_eq!(runs(&campaign, HOUR), FIRST);
         assert_eq!(campaign.finish(0).exit_code, 0);

@@ -1,9 +1,9 @@
 //! What all jobs that make runs have in common.
 //!
 //! A job is a source of cases and a reader of results. The [`Campaign`] between them has the
-//! seeds, the workers, progress, interruption, resumption, the demands on runs, the output folder
-//! and the exit code. This crate parses no arguments and prints nothing: `detsim_cli` does that.
-//! It reads real clocks and starts threads, but each run stays on one thread.
+//! seeds, the workers, progress, interruption, resumption, the demands on runs, the output
+//! directory and the exit code. This crate parses no arguments and prints nothing: `detsim_cli`
+//! does that. It reads real clocks and starts threads, but each run stays on one thread.
 //!
 //! ```
 //! use detsim_campaign::demands::Gate;
@@ -50,7 +50,7 @@ pub use campaign::{Campaign, Conclusion, Series};
 pub use context::{Context, MakeHosted, Provider};
 pub use investigate::{bundle, inside};
 pub use named::Named;
-pub use reporting::{evidence, folder};
+pub use reporting::{evidence, output_directory};
 
 /// The exit code for an invalid command line or an unreadable script.
 pub const USAGE: u8 = 2;

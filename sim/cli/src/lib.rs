@@ -58,8 +58,8 @@ enum Command {
     ///
     /// `--dry-run` prints the scenarios. `detsim replay swarm --seed N` runs one of them again.
     ///
-    /// The output folder gets a report (`index.html`), statistics (`sweep.json`), one line per seed
-    /// (`sweep.jsonl`), and the details of each failed run.
+    /// The output directory gets a report (`index.html`), statistics (`sweep.json`), one line per
+    /// seed (`sweep.jsonl`), and the details of each failed run.
     Sweep(sweep::Sweep),
     /// Combine the shards of a sweep or nightly run into one report.
     Merge(sweep::Merge),

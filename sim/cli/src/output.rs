@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap::{Args, ValueEnum};
 use detsim_campaign::paths::shown;
-use detsim_campaign::{Conclusion, Usage, folder, interrupt};
+use detsim_campaign::{Conclusion, Usage, interrupt, output_directory};
 use detsim_jobs::cases::{failure_line, own_case};
 use detsim_record::Verdict;
 use detsim_reports::junit;
@@ -75,5 +75,6 @@ pub fn index(conclusion: &Conclusion) -> Option<String> {
 
 /// Writes a file that an option names.
 pub fn write(file: &Path, contents: String) -> Result<(), Usage> {
-    folder::write(file, contents).map_err(|error| Usage(format!("{}: {error}", shown(file))))
+    output_directory::write(file, contents)
+        .map_err(|error| Usage(format!("{}: {error}", shown(file))))
 }

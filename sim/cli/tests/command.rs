@@ -53,15 +53,15 @@ struct Workdir(PathBuf);
 impl Workdir {
     fn new(name: &str) -> Workdir {
         let process = std::process::id();
-        let folder = std::env::temp_dir().join(format!("detsim-command-{process}-{name}"));
-        let _ = std::fs::remove_dir_all(&folder);
-        std::fs::create_dir_all(&folder).expect("temporary folders can be made");
-        Workdir(folder)
+        let directory = std::env::temp_dir().join(format!("detsim-command-{process}-{name}"));
+        let _ = std::fs::remove_dir_all(&directory);
+        std::fs::create_dir_all(&directory).expect("temporary directories can be made");
+        Workdir(directory)
     }
 
     fn executable(&self, name: &str, script: &str) -> PathBuf {
         let path = self.0.join(name);
-        std::fs::write(&path, script).expect("the folder is ours");
+        std::fs::write(&path, script).expect("the directory is ours");
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755))
             .expect("the file is ours");
         path
@@ -146,10 +146,10 @@ fn each_failed_run_gets_its_own_replayable_artifacts() {
         let output = workdir.run(&["run", "it", "--seed", "3"]);
         assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));
         assert!(!output.stdout.contains(&0x1b), "colours in a pipe");
-        let folder = Path::new("detsim-out/run").join(number);
-        assert!(text(&output.stdout).contains(&folder.join("index.html").display().to_string()));
+        let directory = Path::new("detsim-out/run").join(number);
+        assert!(text(&output.stdout).contains(&directory.join("index.html").display().to_string()));
         for ending in ["plan", "json", "html"] {
-            let file = folder.join(format!("it-3.{ending}")).display().to_string();
+            let file = directory.join(format!("it-3.{ending}")).display().to_string();
             let output = workdir.run(&["replay", &file]);
             assert_eq!(output.status.code(), Some(7), "{file}: {}", text(&output.stderr));
             assert!(text(&output.stdout).contains("expect/answer"), "{file}");
@@ -294,8 +294,8 @@ fn a_sweep_with_json_output_shrinks_its_failures() {
 }
 
 #[test]
-fn fmt_takes_the_scenarios_below_a_folder() {
-    let workdir = Workdir::new("fmt-folder");
+fn fmt_takes_the_scenarios_below_a_directory() {
+    let workdir = Workdir::new("fmt-directory");
     std::fs::create_dir_all(workdir.0.join("a/b")).unwrap();
     std::fs::write(workdir.0.join("a/b/it.scenario"), "cluster   n1\n").unwrap();
     std::fs::write(workdir.0.join("a/README.md"), "not a scenario\n").unwrap();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// What a volume is stored on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
-    /// A folder of the host, or a named volume of Compose.
+    /// A directory of the host, or a named volume of Compose.
     Host(PathBuf),
     /// A disk, until the container is replaced: an `emptyDir` or an anonymous volume.
     Scratch,
@@ -28,7 +28,7 @@ pub enum Network {
 
 #[derive(Clone, Debug)]
 pub struct Container {
-    /// Each volume with the folder at which it is mounted.
+    /// Each volume with the directory at which it is mounted.
     pub mounts: Vec<(String, Volume)>,
     /// What becomes of the files outside all volumes.
     pub root: Volume,
@@ -38,7 +38,7 @@ pub struct Container {
     pub is_colocated: bool,
     /// Its image starts etcd through scripts, as Bitnami's does.
     pub has_scripts: bool,
-    /// The size of each claim, by the folder at which it is mounted.
+    /// The size of each claim, by the directory at which it is mounted.
     pub capacities: Vec<(String, u64)>,
     /// The ports that it publishes under other numbers: that of the host, and its own.
     pub published: Vec<(String, String)>,

@@ -13,7 +13,7 @@ const SIZE_MAX: u64 = 8 << 20;
 /// How the first line of a private key ends, in PEM (RFC 7468).
 pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
 
-/// The folders at the root of a host in which its configuration lies.
+/// The directories at the root of a host in which its configuration lies.
 const SYSTEM: [&str; 6] =
     ["etc", "usr/lib/systemd", "usr/local/lib/systemd", "lib/systemd", "run/systemd", "var/lib"];
 
@@ -96,17 +96,17 @@ impl Files {
         self.texts.contains_key(&*path.to_string_lossy()) || !self.is_simulated && path.is_file()
     }
 
-    /// The entries of a folder.
-    pub fn list(&self, folder: &Path) -> Vec<PathBuf> {
+    /// The entries of a directory.
+    pub fn list(&self, directory: &Path) -> Vec<PathBuf> {
         if self.is_simulated {
             return self
                 .texts
                 .keys()
                 .map(PathBuf::from)
-                .filter(|path| path.parent() == Some(folder))
+                .filter(|path| path.parent() == Some(directory))
                 .collect();
         }
-        folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+        directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect()
     }
 
     /// Reads a regular file, which must hold no private key.
@@ -143,7 +143,7 @@ impl Files {
         Ok(text)
     }
 
-    /// The folder that stands for the root of the host that `owner` configures, if one is known.
+    /// The directory that stands for the root of the host that `owner` configures, if one is known.
     pub fn root_of(&self, owner: &Path) -> Option<PathBuf> {
         let above =
             |ancestor: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(ancestor.join(dir)));
@@ -151,18 +151,20 @@ impl Files {
     }
 
     /// Finds the file that `owner` names by its path on a host. It is sought below the root, and
-    /// then by ever shorter ends of its path beside `owner`, or one folder above that.
+    /// then by ever shorter ends of its path beside `owner`, or one directory above that.
     pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
         let parts = Path::new(named).components().filter(|it| matches!(it, Component::Normal(_)));
         let parts: Vec<Component<'_>> = parts.collect();
         let end = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
-        let folder = owner.parent()?;
-        let above =
-            folder.file_name().and(folder.parent()).map_or(folder.join(".."), Path::to_owned);
+        let directory = owner.parent()?;
+        let above = directory
+            .file_name()
+            .and(directory.parent())
+            .map_or(directory.join(".."), Path::to_owned);
         let beside = (0..parts.len()).flat_map(|skipped| {
-            // A bare name in the folder above is too weak a hint.
-            let has_folder = skipped + 1 < parts.len();
-            [Some(folder.join(end(skipped))), has_folder.then(|| above.join(end(skipped)))]
+            // A bare name in the directory above is too weak a hint.
+            let has_directory = skipped + 1 < parts.len();
+            [Some(directory.join(end(skipped))), has_directory.then(|| above.join(end(skipped)))]
         });
         let below_root = self.root_of(owner).map(|root| root.join(end(0)));
         below_root.into_iter().chain(beside.flatten()).find(|path| self.exists(path))

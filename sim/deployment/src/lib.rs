@@ -84,7 +84,7 @@ impl Place {
 pub struct Request {
     /// The files that describe members. Without any, members have etcd's defaults.
     pub files: Vec<PathBuf>,
-    /// The folder that stands for `/` when a file names another one.
+    /// The directory that stands for `/` when a file names another one.
     pub root: Option<PathBuf>,
     /// The size of the cluster, if that is more than the files name.
     pub members: Option<usize>,

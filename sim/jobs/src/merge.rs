@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use detsim_campaign::demands::{Demands, Gate};
-use detsim_campaign::folder::{Folder, copy_tree};
+use detsim_campaign::output_directory::{OutputDirectory, copy_tree};
 use detsim_campaign::paths::shown;
 use detsim_campaign::{Campaign, Context, Usage};
 
@@ -19,43 +19,43 @@ pub enum Merged {
     Night(Box<Nights>),
 }
 
-/// Combines the shards in `folders` into the result that a single machine would have had. Only
+/// Combines the shards in `directories` into the result that a single machine would have had. Only
 /// the shards of a night use the `archive`.
 ///
 /// # Errors
 ///
-/// If a folder holds no sweep, the sweeps do not belong together, or the criteria would have
+/// If a directory holds no sweep, the sweeps do not belong together, or the criteria would have
 /// judged their runs differently.
 pub fn merge(
     context: &Context,
-    folders: &[PathBuf],
+    directories: &[PathBuf],
     archive: &ArchiveOptions,
 ) -> Result<Merged, Usage> {
-    if let Some(other) = folders.iter().find(|folder| !folder.is_dir()) {
-        return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));
+    if let Some(other) = directories.iter().find(|directory| !directory.is_dir()) {
+        return Err(Usage(format!("{} is not a sweep's output directory", shown(other))));
     }
-    let folder = Folder::open(context.out.as_deref(), "sweep")?;
-    let mut recorder = sweep::SweepRecorder::merged(folders, folder)?;
+    let directory = OutputDirectory::open(context.out.as_deref(), "sweep")?;
+    let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
     let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
     let own = Demands::new(&context.criteria, scenarios)?;
     recorder.head.demands.admit(&own)?;
     recorder.head.demands.add(own);
     // What is left are the files of failed runs.
     let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
-    let into = recorder.folder.path();
-    for from in folders {
+    let into = recorder.directory.path();
+    for from in directories {
         let fail = |error| Usage(format!("cannot copy {}: {error}", shown(from)));
         let from = from.canonicalize().map_err(fail)?;
         let into = into.canonicalize().map_err(fail)?;
         if into.starts_with(&from) {
-            return Err(Usage(format!("--out: {} is within a shard's folder", shown(&into))));
+            return Err(Usage(format!("--out: {} is within a shard's directory", shown(&into))));
         }
         copy_tree(&from, &into, &own).map_err(fail)?;
     }
     let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
-    let campaign = Campaign::new(context.workers(), recorder.folder.clone(), gate);
-    if folders.iter().any(|folder| nightly::is_shard(folder)) {
-        let nights = nightly::merge(context, folders, recorder, archive, &campaign)?;
+    let campaign = Campaign::new(context.workers(), recorder.directory.clone(), gate);
+    if directories.iter().any(|directory| nightly::is_shard(directory)) {
+        let nights = nightly::merge(context, directories, recorder, archive, &campaign)?;
         return Ok(Merged::Night(Box::new(nights)));
     }
     Ok(Merged::Sweep(Box::new(recorder.conclude(&campaign))))

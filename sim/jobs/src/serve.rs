@@ -6,9 +6,9 @@ use detsim::language::ast::{Line, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::evidence::keep_run;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{draw, run_in};
 use detsim_campaign::library::Loaded;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::worlds::Audience;
 use detsim_campaign::{Context, Usage, interrupt};
 use detsim_record::{RunRecord, Time, Verdict};
@@ -45,7 +45,7 @@ pub fn serve(
     let choice = context.choose(&scenario)?;
     let scenario = endless(draw(&choice, &scenario, seed)?.into_owned());
     let gate = Gate::of(&context.criteria, Some(&scenario))?;
-    let folder = Folder::open(context.out.as_deref(), "serve")?;
+    let directory = OutputDirectory::open(context.out.as_deref(), "serve")?;
     interrupt::defer();
     let name = &scenario.name;
     let hint = "Ctrl-C stops it and checks the history";
@@ -59,7 +59,7 @@ pub fn serve(
     let command = context.command_on_run("serve", &scenario, seed, arguments);
     let mut summary = RunSummary { command, ..RunSummary::of(&record) };
     let has_run = record.verdict != Verdict::Skipped;
-    let report = has_run.then(|| keep_run(&folder, &record, &mut summary)).transpose()?;
+    let report = has_run.then(|| keep_run(&directory, &record, &mut summary)).transpose()?;
     context.monitor.run_ended(&gate.as_demanded(&record, &choice), &summary.command);
     gate.judge(std::slice::from_mut(&mut summary), &choice);
     Ok(Served { record, summary, report })

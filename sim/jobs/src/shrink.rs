@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
-use detsim_campaign::folder::{Folder, write};
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::Loaded;
+use detsim_campaign::output_directory::{OutputDirectory, write};
 use detsim_campaign::paths::shown;
 use detsim_campaign::shrink::{scenario_text, shrink_run};
 use detsim_campaign::worlds::Choice;
@@ -53,7 +53,7 @@ pub struct Shrunk {
 }
 
 /// Shrinks the shortest run of each failure within the `budget`, from its plan in the campaign's
-/// folder, and saves the result there. A run that cannot be shrunk is left as it is.
+/// directory, and saves the result there. A run that cannot be shrunk is left as it is.
 pub(crate) fn shrink_failures(
     context: &Context,
     runs: &mut [RunSummary],
@@ -97,10 +97,10 @@ fn shrink_one(
     choice: &Choice,
     budget: Duration,
 ) -> Result<ShrunkRun, Usage> {
-    let folder = &campaign.folder;
+    let directory = &campaign.directory;
     let page = run.page.as_deref().unwrap_or_default();
     let name = page.strip_suffix(".html").unwrap_or(page);
-    let plan = folder.path().join(format!("{name}.plan"));
+    let plan = directory.path().join(format!("{name}.plan"));
     let plan = context.library().one(&plan.to_string_lossy())?;
     let loaded = Loaded { name: run.scenario.clone(), ..plan };
     let record = run_in(choice, &loaded, run.seed);
@@ -120,10 +120,10 @@ fn shrink_one(
         page: format!("{name}-small.html"),
     };
     let command = command::line(["detsim", "replay", &small.scenario]);
-    folder
+    directory
         .put(&small.scenario, scenario_text(&loaded, &shrunk))
-        .and_then(|_| folder.put_run(&small.page, &shrunk.record, &command))
-        .map_err(|error| Usage(format!("{}: {error}", shown(folder.path()))))?;
+        .and_then(|_| directory.put_run(&small.page, &shrunk.record, &command))
+        .map_err(|error| Usage(format!("{}: {error}", shown(directory.path()))))?;
     Ok(small)
 }
 
@@ -148,9 +148,9 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     let kept = match &options.file {
         Some(file) => write(file, &text).map(|()| file.clone()),
         None => {
-            let folder = Folder::open(context.out.as_deref(), "shrink")?;
-            let name = folder.name(&RunRecord::of(&loaded.name, seed));
-            folder.put(&format!("{name}.scenario"), &text)
+            let directory = OutputDirectory::open(context.out.as_deref(), "shrink")?;
+            let name = directory.name(&RunRecord::of(&loaded.name, seed));
+            directory.put(&format!("{name}.scenario"), &text)
         }
     };
     let file = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;

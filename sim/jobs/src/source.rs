@@ -4,7 +4,7 @@ use std::path::Path;
 
 use detsim::Json;
 use detsim_campaign::bundle::Bundle;
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::{is_bundle, shown};
 use detsim_campaign::{Context, Named, Usage};
 use detsim_record::RunRecord;
@@ -29,10 +29,10 @@ pub(crate) fn find(
     if is_bundle(path) {
         let bundle = Bundle::read(path, context.registry)?;
         confirm(context, source, &bundle.programs())?;
-        let folder = Folder::open(None, "replay")?;
-        let plan = shown(&folder.path().join(Bundle::PLAN));
+        let directory = OutputDirectory::open(None, "replay")?;
+        let plan = shown(&directory.path().join(Bundle::PLAN));
         context.monitor.note(&format!("the bundle's plan is {plan}"));
-        let named = bundle.unpack(&folder, context)?;
+        let named = bundle.unpack(&directory, context)?;
         context.warn(&named.choice);
         return Ok((Named { seed: source.seed.or(named.seed), ..named }, Some(bundle.record)));
     }

@@ -46,7 +46,7 @@ pub const ENDPOINTS: &str = "${endpoints}";
 /// The same without schemes: `host:port,host:port`.
 pub const ADDRESSES: &str = "${addresses}";
 
-/// The folder with `ca.pem`, `certificate.pem` and `key.pem`, in a run with TLS.
+/// The directory with `ca.pem`, `certificate.pem` and `key.pem`, in a run with TLS.
 pub const CERTIFICATES: &str = "${certificates}";
 
 /// Replaces each placeholder in a text with its value, in order.

@@ -201,7 +201,7 @@ pub enum Statement {
         /// The kind of damage.
         damage: BackupDamage,
     },
-    /// Copies a file or a folder to the disks of hosts.
+    /// Copies a file or a directory to the disks of hosts.
     Copy {
         /// Its path, which is the same on all hosts.
         path: String,

@@ -8,7 +8,7 @@ use detsim_record::Rule;
 pub enum Check {
     /// In every run, as a finding of one of these rules.
     Rules(&'static [Rule]),
-    /// In the scenarios of this folder.
+    /// In the scenarios of this directory.
     Scenarios(&'static str),
     /// In no simulation: it is about the process, whose own tests compare it with etcd.
     Process,
@@ -105,7 +105,7 @@ impl std::fmt::Display for Check {
                 let names: Vec<String> = rules.iter().map(Rule::to_string).collect();
                 write!(f, "checked by {}", names.join(", "))
             }
-            Scenarios(folder) => write!(f, "checked by the scenarios in {folder}/"),
+            Scenarios(directory) => write!(f, "checked by the scenarios in {directory}/"),
             Process => f.write_str("not simulated"),
             Tuning => f.write_str("affects only performance"),
         }

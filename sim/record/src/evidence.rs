@@ -108,8 +108,8 @@ pub enum LogLevel {
     Fatal,
 }
 
-/// The folder that holds the members' files of the run whose page is `page`.
-pub fn members_folder(page: &str) -> String {
+/// The directory that holds the members' files of the run whose page is `page`.
+pub fn members_directory(page: &str) -> String {
     format!("{}.members", page.strip_suffix(".html").unwrap_or(page))
 }
 
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_leaves_the_folder_or_takes_the_file_of_another() {
+    fn no_name_leaves_the_directory_or_takes_the_file_of_another() {
         let stem = |name: &str, member| file_stem(&MemberName(name.to_owned()), member);
         assert_eq!(
             [stem("a_b", MemberIndex(0)), stem("a/b", MemberIndex(1)), stem("..", MemberIndex(2))],

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The folders of etcd's server that hold its logic. Until 3.5, `storage` was `mvcc` and `wal`.
+/// The directories of etcd's server that hold its logic. Until 3.5, `storage` was `mvcc` and `wal`.
 const CORE: [&str; 5] = ["etcdserver", "storage", "mvcc", "wal", "lease"];
 
 /// The line coverage of one binary. Files are named as `go tool cover` names them.
@@ -87,6 +87,6 @@ pub fn package(file: &str) -> &str {
 /// Whether a file is in `etcdserver`, `storage` or `lease`, and is no part of the v2 store or API.
 pub fn is_core(file: &str) -> bool {
     let path = file.strip_prefix("go.etcd.io/etcd/").map(|it| it.trim_start_matches("server/v3/"));
-    let folder = path.and_then(|it| it.split('/').next());
-    folder.is_some_and(|it| CORE.contains(&it)) && !file.contains("/api/v2")
+    let directory = path.and_then(|it| it.split('/').next());
+    directory.is_some_and(|it| CORE.contains(&it)) && !file.contains("/api/v2")
 }

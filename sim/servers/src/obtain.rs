@@ -1,7 +1,7 @@
 //! Finds a release of etcd on this machine, or builds it.
 //!
 //! A shell script does the work, so that other scripts can use it without compiling Rust. Only that
-//! script knows the cache folders and the pinned patch releases.
+//! script knows the cache directories and the pinned patch releases.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

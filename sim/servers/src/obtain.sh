@@ -14,7 +14,7 @@
 #
 # Missing binaries are built from etcd's published Go modules. The toolchain and all build settings
 # are pinned, so that every machine gets the same bytes. Without Go, or with --official, etcd's own
-# release is downloaded into the cache's folder `official`, and verified by its SHA256SUMS.
+# release is downloaded into the cache's directory `official`, and verified by its SHA256SUMS.
 # $DETSIM_ETCD_DOWNLOADS names a mirror. A file BINARY.origin says which of the two a binary is.
 # 3.4 was not published as a usable module, so with Go it is unpacked from Debian's package.
 #
@@ -25,7 +25,7 @@ set -uo pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-peers
 downloads=${DETSIM_ETCD_DOWNLOADS:-https://github.com/etcd-io/etcd/releases/download}
 toolchain=go1.26.8
-folders=("${DETCD_PEERS_DIR:-}" "$cache" "$cache/official")
+directories=("${DETCD_PEERS_DIR:-}" "$cache" "$cache/official")
 official=
 command -v go >/dev/null || official=yes
 missing=0
@@ -96,10 +96,10 @@ is_pinned() {
 # found BINARY MINOR: the path of an existing binary.
 found() {
     local dir path
-    for dir in "${folders[@]}"; do
+    for dir in "${directories[@]}"; do
         [ -n "$dir" ] || continue
         path=$dir/$2/$1
-        # A patch may be in the folder of its minor version.
+        # A patch may be in the directory of its minor version.
         if [ ! -x "$path" ] && is_version "$dir/${2%.*}/$1" "$2"; then path=$dir/${2%.*}/$1; fi
         [ -x "$path" ] || continue
         if [[ $dir == "$cache" && $2 != 3.4* ]] && ! is_pinned "$path" "$(patch_of "$2")"; then
@@ -115,14 +115,14 @@ found() {
     return 1
 }
 
-# keep FILE FOLDER ORIGIN: installs a binary atomically, and records where it came from.
+# keep FILE DIRECTORY ORIGIN: installs a binary atomically, and records where it came from.
 keep() {
     local name=${1##*/}
     mkdir -p "$2" && mv "$1" "$2/.$name.$$" &&
         echo "$3 $(sha256 "$2/.$name.$$")" >"$2/$name.origin" && mv "$2/.$name.$$" "$2/$name"
 }
 
-# attempt WHAT COMMAND...: runs a command in a temporary folder, and says why if it fails.
+# attempt WHAT COMMAND...: runs a command in a temporary directory, and says why if it fails.
 attempt() {
     local work started=$SECONDS
     work=$(mktemp -d) || return 1
@@ -240,7 +240,7 @@ obtain() {
 for argument in "$@"; do
     case $argument in
         --no-build) may_build=no ;;
-        --official) official=yes folders=("$cache/official") ;;
+        --official) official=yes directories=("$cache/official") ;;
         --tools) binaries=(etcd etcdctl etcdutl) ;;
         all) minors+=(3.5 3.6 3.7) ;;
         3.[4-7] | 3.[4-7].[0-9] | 3.[4-7].[0-9][0-9]) minors+=("$argument") ;;

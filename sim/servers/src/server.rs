@@ -35,7 +35,7 @@ impl Server {
     /// If the program cannot be run, or is neither etcd nor detcd.
     pub fn identify(program: &Path) -> Result<Server, ServerError> {
         static IDENTIFIED: Mutex<BTreeMap<PathBuf, Server>> = Mutex::new(BTreeMap::new());
-        // A process starts in its own folder, where a relative path would mean something else.
+        // A process starts in its own directory, where a relative path would mean something else.
         let path = program.canonicalize().map_err(|error| ServerError::unusable(program, error))?;
         let mut identified = IDENTIFIED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(server) = identified.get(&path) {

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Holds the sandbox's figures against those of real etcd over Linux's TCP. Prints a Markdown table.
 
-    sudo tests/benches/accuracy/linux.py DETSIM ETCD BENCHMARK FOLDER [CONFIGURATION...]
+    sudo tests/benches/accuracy/linux.py DETSIM ETCD BENCHMARK DIRECTORY [CONFIGURATION...]
 
 BENCHMARK is etcd's own tool. `etcdctl` must be beside ETCD, and `fio` and `ip` on the PATH. The
-members use the disk of FOLDER, where all figures stay. What is there is not measured again. Use a
-machine with two cores that does nothing else.
+members use the disk of DIRECTORY, where all figures stay. What is there is not measured again.
+Use a machine with two cores that does nothing else.
 """
 
 import csv
@@ -26,7 +26,7 @@ from network import Network, address
 
 if len(sys.argv) < 5:
     sys.exit(__doc__)
-DETSIM, ETCD, BENCHMARK, FOLDER = (Path(path).resolve() for path in sys.argv[1:5])
+DETSIM, ETCD, BENCHMARK, DIRECTORY = (Path(path).resolve() for path in sys.argv[1:5])
 RUNS = 3
 WARM_UP = 2
 # The least and the largest ratio of each kind of figure.
@@ -69,8 +69,8 @@ def script(config, flags=(), hardware=(), leader=(), faults=()):
 
 def simulate(config, path, seed):
     hosts = [*config.names(), "clients"]
-    hardware = [output(DETSIM, "bench", "disk", FOLDER / "disk.json")]
-    relay_us = int((FOLDER / "relay-us").read_text())
+    hardware = [output(DETSIM, "bench", "disk", DIRECTORY / "disk.json")]
+    relay_us = int((DIRECTORY / "relay-us").read_text())
     for one, other in itertools.combinations(range(len(hosts)), 2):
         latency_us = 500 * config.rtt(one, other) + relay_us
         hardware.append(f"link {hosts[one]} | {hosts[other]} latency={latency_us}us usual")
@@ -84,8 +84,8 @@ def simulate(config, path, seed):
 class Cluster:
     """Real members, each on a host of the network. The last host is that of the clients."""
 
-    def __init__(self, config, network, folder):
-        self.config, self.network, self.folder = config, network, folder
+    def __init__(self, config, network, directory):
+        self.config, self.network, self.directory = config, network, directory
         self.hosts = {name: host for host, name in enumerate(config.names())}
         self.endpoints = [f"{address(host)}:2379" for host in self.hosts.values()]
         self.processes = {}
@@ -95,7 +95,7 @@ class Cluster:
         client = f"http://{self.endpoints[self.hosts[name]]}"
         flags = [
             f"name={name}",
-            f"data-dir={self.folder / name}",
+            f"data-dir={self.directory / name}",
             f"listen-peer-urls={peers[name]}",
             f"initial-advertise-peer-urls={peers[name]}",
             f"listen-client-urls={client}",
@@ -104,7 +104,7 @@ class Cluster:
             *self.config.flags,
         ]
         command = [ETCD, *(f"--{flag}" for flag in flags)]
-        with self.network.on(self.hosts[name]), (self.folder / f"{name}.log").open("a") as log:
+        with self.network.on(self.hosts[name]), (self.directory / f"{name}.log").open("a") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def kill(self, name):
@@ -153,10 +153,10 @@ def figures_of_benchmark(printed):
 
 def measure(config, path, seed):
     hosts = range(len(config.names()) + 1)
-    folder = path.with_suffix(".members")
-    folder.mkdir(exist_ok=True)
+    directory = path.with_suffix(".members")
+    directory.mkdir(exist_ok=True)
     with Network([[config.rtt(one, other) / 2000 for other in hosts] for one in hosts]) as network:
-        cluster = Cluster(config, network, folder)
+        cluster = Cluster(config, network, directory)
         try:
             for name in config.names():
                 cluster.start(name)
@@ -166,12 +166,12 @@ def measure(config, path, seed):
         finally:
             for name in cluster.processes:
                 cluster.kill(name)
-                shutil.rmtree(folder / name, ignore_errors=True)
+                shutil.rmtree(directory / name, ignore_errors=True)
 
 
 def runs(config, how):
     for seed in range(1, RUNS + 1):
-        saved = FOLDER / f"{config.name}-{how.__name__}-{seed}.json"
+        saved = DIRECTORY / f"{config.name}-{how.__name__}-{seed}.json"
         if not saved.exists():
             saved.write_text(json.dumps(how(config, saved.with_suffix(""), seed)))
         yield json.loads(saved.read_text())
@@ -203,12 +203,12 @@ def with_range(values):
 
 
 def main():
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    if not (FOLDER / "disk.json").exists():
-        subprocess.run(["bash", "-c", output(DETSIM, "bench", "disk")], cwd=FOLDER, check=True)
+    DIRECTORY.mkdir(parents=True, exist_ok=True)
+    if not (DIRECTORY / "disk.json").exists():
+        subprocess.run(["bash", "-c", output(DETSIM, "bench", "disk")], cwd=DIRECTORY, check=True)
         # The relay wakes a little late. The sandbox is told the round trip that `ping` shows.
         with Network([[0.002] * 2] * 2) as network:
-            (FOLDER / "relay-us").write_text(f"{1e6 * (network.ping(0, 1) / 2 - 0.002):.0f}")
+            (DIRECTORY / "relay-us").write_text(f"{1e6 * (network.ping(0, 1) / 2 - 0.002):.0f}")
     print("| configuration | figure | Linux (range) | sandbox (range) | ratio |")
     print("|---|---|--:|--:|--:|")
     names = sys.argv[5:]

@@ -3,7 +3,7 @@
 #
 #   tests/benches/accuracy/run.sh validation|calibration DETSIM [RELEASE]
 #
-# Runs each scenario in that folder with the seeds in $SEEDS (1..5), first
+# Runs each scenario in that directory with the seeds in $SEEDS (1..5), first
 # as real processes and then in the sandbox. Use a machine that does nothing else. Limits on disks
 # need root; without it, those scenarios are skipped and count as misses. The figures of all runs
 # stay in $OUT. A file that is there already is not measured again.

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Compares the sandbox with one real member that has a core of its own. Prints Markdown tables.
 
-    tests/benches/accuracy/saturation.py DETSIM ETCD BENCHMARK FOLDER [CONFIGURATION...]
+    tests/benches/accuracy/saturation.py DETSIM ETCD BENCHMARK DIRECTORY [CONFIGURATION...]
 
-BENCHMARK is etcd's own tool, and `fio` must be on the PATH. The member uses the disk of FOLDER,
+BENCHMARK is etcd's own tool, and `fio` must be on the PATH. The member uses the disk of DIRECTORY,
 where all figures stay. What is there is not measured again. Use a machine with two cores that does
 nothing else. The member gets one core and the client the other, and no relay stands between them.
 """
@@ -22,7 +22,7 @@ from pathlib import Path
 
 if len(sys.argv) < 5:
     sys.exit(__doc__)
-DETSIM, ETCD, BENCHMARK, FOLDER = (Path(path).resolve() for path in sys.argv[1:5])
+DETSIM, ETCD, BENCHMARK, DIRECTORY = (Path(path).resolve() for path in sys.argv[1:5])
 RUNS = 3
 CLIENT, PEER = "http://127.0.0.1:23791", "http://127.0.0.1:23801"
 QUOTA = "quota-backend-bytes=8000000000"
@@ -49,7 +49,7 @@ def counters(member):
     """The CPU seconds of a member, the bytes that its disk has written, and its syncs."""
     ticks = Path(f"/proc/{member.pid}/stat").read_text().split()[13:15]
     # Unlike the counter of the process, that of the device includes the file system's metadata.
-    device = FOLDER.stat().st_dev
+    device = DIRECTORY.stat().st_dev
     sectors = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
     with urllib.request.urlopen(f"{CLIENT}/metrics") as response:
         metrics = response.read().decode()
@@ -63,7 +63,7 @@ def counters(member):
 
 def real(config, clients, puts):
     size, key_size, keys = config[:3]
-    flags = [f"data-dir={FOLDER / 'member'}", QUOTA, f"initial-cluster=default={PEER}"]
+    flags = [f"data-dir={DIRECTORY / 'member'}", QUOTA, f"initial-cluster=default={PEER}"]
     flags += [f"{name}-client-urls={CLIENT}" for name in ["listen", "advertise"]]
     flags += [f"{name}-peer-urls={PEER}" for name in ["listen", "initial-advertise"]]
     command = ["taskset", "-c", "0", ETCD, *(f"--{flag}" for flag in flags)]
@@ -78,7 +78,7 @@ def real(config, clients, puts):
             cpu_s, written, syncs = (new - old for old, new in zip(before, counters(member)))
         finally:
             member.kill()
-    shutil.rmtree(FOLDER / "member")
+    shutil.rmtree(DIRECTORY / "member")
     rate = float(re.search(r"Requests/sec:\s+(\S+)", printed)[1])
     busy = 100 * cpu_s * rate / puts
     per_put = {"bytes": written / puts, "syncs": syncs / puts}
@@ -91,8 +91,8 @@ def simulated(config, load, cpu="100%"):
     options = f"--zones a=1 --cores 1 --rtt local=100us --flag {QUOTA} --disk disk.json --csv csv"
     options += f" --load {load},reads=0%,size={size},key-size={key_size},keys={keys}"
     options += f" --seeds 1..1 --load warm-up=500ms --time 2s --cores {cpu}"
-    printed = output(DETSIM, "bench", "--server", f"etcd={ETCD}", *options.split(), cwd=FOLDER)
-    rows = csv.DictReader((FOLDER / "csv").read_text().splitlines())
+    printed = output(DETSIM, "bench", "--server", f"etcd={ETCD}", *options.split(), cwd=DIRECTORY)
+    rows = csv.DictReader((DIRECTORY / "csv").read_text().splitlines())
     figures = {row["figure"]: float(row["value"]) for row in rows}
     rate = figures["put.achieved_per_s"]
     per_put = {name: figures[f"disk.{name}_per_s"] / rate for name in ["bytes", "syncs"]}
@@ -100,7 +100,7 @@ def simulated(config, load, cpu="100%"):
 
 
 def kept(name, measure, *arguments):
-    path = FOLDER / f"{name}.json"
+    path = DIRECTORY / f"{name}.json"
     if not path.exists():
         path.write_text(json.dumps(measure(*arguments)))
     return json.loads(path.read_text())
@@ -117,11 +117,11 @@ def cells(runs, predictions, key, digits=0):
 
 
 def main():
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    if not (FOLDER / "disk.json").exists():
-        output("bash", "-c", output(DETSIM, "bench", "disk"), cwd=FOLDER)
+    DIRECTORY.mkdir(parents=True, exist_ok=True)
+    if not (DIRECTORY / "disk.json").exists():
+        output("bash", "-c", output(DETSIM, "bench", "disk"), cwd=DIRECTORY)
     chosen = {name: CONFIGURATIONS[name] for name in sys.argv[5:] or CONFIGURATIONS}
-    (FOLDER / "fit.txt").write_text(kept("fit-real", real, FITTED, *FITTED[3:])["printed"])
+    (DIRECTORY / "fit.txt").write_text(kept("fit-real", real, FITTED, *FITTED[3:])["printed"])
     fit = kept("fit-simulated", simulated, FITTED, f"clients={FITTED[3]}", "fit.txt")["printed"]
     speed = re.search(r"--cores (\d+%)", fit)[1]
     print(f"| puts of | core | real rate (range) | default | ratio | fitted to {speed} | ratio |")

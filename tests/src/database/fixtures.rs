@@ -25,18 +25,18 @@ const MINORS: [(&str, CompatVersion); 4] = [
     ("3.7", CompatVersion::V3_7),
 ];
 
-fn folder(minor: &str) -> PathBuf {
+fn directory(minor: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/database").join(minor)
 }
 
 fn output(minor: &str, name: &str) -> Value {
-    let text = std::fs::read_to_string(folder(minor).join(name)).unwrap();
+    let text = std::fs::read_to_string(directory(minor).join(name)).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 fn disk(minor: &str) -> Arc<dyn Disk> {
     let disk = MemoryDisk::new();
-    disk.put("snapshot.db", std::fs::read(folder(minor).join("snapshot.db")).unwrap());
+    disk.put("snapshot.db", std::fs::read(directory(minor).join("snapshot.db")).unwrap());
     Arc::new(disk)
 }
 
@@ -58,7 +58,7 @@ fn snapshot_status_matches_etcdutl() {
     for (minor, compat) in MINORS {
         let file = NamedPath::new("snapshot.db", "snapshot.db");
         let ours = status(&disk(minor), &file, compat).unwrap();
-        let theirs = std::fs::read_to_string(folder(minor).join("STATUS")).unwrap();
+        let theirs = std::fs::read_to_string(directory(minor).join("STATUS")).unwrap();
         assert_eq!(ours.json(), theirs.trim_end(), "{minor}");
     }
 }
@@ -125,10 +125,10 @@ fn a_members_full_state_is_loaded() {
 #[test]
 fn snap_files_have_the_log_position_and_voters() {
     for (minor, _) in MINORS {
-        let names = std::fs::read_dir(folder(minor)).unwrap();
+        let names = std::fs::read_dir(directory(minor)).unwrap();
         let mut names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let name = names.find(|name| name.ends_with(".snap")).unwrap();
-        let bytes = std::fs::read(folder(minor).join(&name)).unwrap();
+        let bytes = std::fs::read(directory(minor).join(&name)).unwrap();
         let (mark, _) = snap::decode(&bytes).unwrap();
         assert_eq!(snap::file_name(&mark), name, "{minor}");
         let voters = mark.conf_state.unwrap().voters;

@@ -21,8 +21,8 @@ const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const SETTINGS: WalSettings = WalSettings { segment_bytes: 100_000, ..WalSettings::ETCD };
 
 fn fixture(minor: &str) -> (MemoryDisk, Vec<u8>) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/wal").join(minor);
-    let bytes = std::fs::read(folder.join("0000000000000000-0000000000000000.wal")).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/wal").join(minor);
+    let bytes = std::fs::read(directory.join("0000000000000000-0000000000000000.wal")).unwrap();
     let disk = MemoryDisk::new();
     disk.put(SEGMENT, bytes.clone());
     (disk, bytes)

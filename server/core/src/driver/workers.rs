@@ -80,8 +80,8 @@ impl DatabaseWorker {
     ///
     /// # Errors
     ///
-    /// If the database or its folder cannot be read or written; the member must then stop. A failed
-    /// transfer is a result and no error.
+    /// If the database or its directory cannot be read or written; the member must then stop. A
+    /// failed transfer is a result and no error.
     pub fn perform(&mut self, job: DatabaseJob) -> Result<DatabaseDone, Failure> {
         let backend = &mut self.backend;
         Ok(match job {

@@ -182,7 +182,7 @@ impl<'a> Registry<'a> {
     fn range(&mut self, key: &str, is_prefix: bool) -> Vec<Entry> {
         let mut range = json!({ "key": BASE64.encode(key) });
         if is_prefix {
-            let end = key.strip_suffix('/').expect("a folder").to_owned() + "0";
+            let end = key.strip_suffix('/').expect("a directory").to_owned() + "0";
             range["range_end"] = BASE64.encode(end).into();
             range["sort_order"] = "ASCEND".into();
             range["sort_target"] = "CREATE".into();

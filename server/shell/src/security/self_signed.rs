@@ -150,8 +150,8 @@ fn make(
     log.write(&line.with("certificate-validity-bound-not-after", params.not_after.to_string()));
     let pair = KeyPair::generate().map_err(io::Error::other)?;
     let signed = params.self_signed(&pair).map_err(io::Error::other)?;
-    if let Some(folder) = Path::new(certificate).parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    if let Some(directory) = Path::new(certificate).parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     for (what, path, text) in
         [("cert", certificate, signed.pem()), ("key", key, pair.serialize_pem())]

@@ -34,7 +34,7 @@ pub struct RotatedFile {
 /// The naming scheme of a log file and its backups.
 #[derive(Clone, Debug)]
 struct Names {
-    folder: PathBuf,
+    directory: PathBuf,
     stem: String,
     extension: String,
 }
@@ -44,11 +44,11 @@ impl RotatedFile {
     ///
     /// # Errors
     ///
-    /// If the folder or the file cannot be created, or the thread that prunes old files cannot
+    /// If the directory or the file cannot be created, or the thread that prunes old files cannot
     /// start.
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         let names = Names::of(path);
-        fs::create_dir_all(&names.folder)?;
+        fs::create_dir_all(&names.directory)?;
         let file = create(path, None)?;
         let size = file.metadata()?.len();
         let (full, is_full) = sync_channel(1);
@@ -116,20 +116,20 @@ impl Names {
     fn of(path: &Path) -> Names {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let (stem, extension) = name.split_at(name.rfind('.').unwrap_or(name.len()));
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
         Names {
-            folder: folder.unwrap_or(Path::new(".")).to_owned(),
+            directory: directory.unwrap_or(Path::new(".")).to_owned(),
             stem: stem.to_owned(),
             extension: extension.to_owned(),
         }
     }
 
     fn current(&self) -> PathBuf {
-        self.folder.join(format!("{}{}", self.stem, self.extension))
+        self.directory.join(format!("{}{}", self.stem, self.extension))
     }
 
     fn old(&self, date: DateTime) -> PathBuf {
-        self.folder.join(format!("{}-{}{}", self.stem, date.strftime(DATE), self.extension))
+        self.directory.join(format!("{}-{}{}", self.stem, date.strftime(DATE), self.extension))
     }
 
     /// The rotation time in a file name, if the file is a backup of this log.
@@ -142,7 +142,7 @@ impl Names {
     /// Removes backups beyond the count or age limit, and compresses the rest if configured.
     fn prune_backups(&self, rotation: &Rotation, now: DateTime) -> io::Result<()> {
         let mut files = Vec::new();
-        for file in fs::read_dir(&self.folder)? {
+        for file in fs::read_dir(&self.directory)? {
             let path = file?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             files.extend(self.date(&name).map(|date| (date, name.ends_with(COMPRESSED), path)));
@@ -196,48 +196,51 @@ mod tests {
         path
     }
 
-    fn names(folder: &Path) -> Vec<String> {
+    fn names(directory: &Path) -> Vec<String> {
         let name =
             |file: io::Result<fs::DirEntry>| file.unwrap().file_name().into_string().unwrap();
-        let mut names: Vec<String> = fs::read_dir(folder).unwrap().map(name).collect();
+        let mut names: Vec<String> = fs::read_dir(directory).unwrap().map(name).collect();
         names.sort();
         names
     }
 
     #[test]
     fn a_full_file_is_rotated_and_no_line_is_lost() {
-        let folder = scratch("rotation");
-        let path = folder.join("logs/etcd.log");
+        let directory = scratch("rotation");
+        let path = directory.join("logs/etcd.log");
         let mut file = RotatedFile::open(&path, rotation(10)).unwrap();
         file.write(b"first\n").unwrap();
         drop(file);
         let mut file = RotatedFile::open(&path, rotation(10)).unwrap();
         file.write(b"2nd\n").unwrap();
-        assert_eq!(names(&folder.join("logs")), ["etcd.log"]);
+        assert_eq!(names(&directory.join("logs")), ["etcd.log"]);
         file.write(b"a line that is too long\n").unwrap();
-        let names = names(&folder.join("logs"));
+        let names = names(&directory.join("logs"));
         let [old, new] = &names[..] else { panic!("{names:?}") };
         assert!(Names::of(&path).date(old).is_some() && new == "etcd.log", "{names:?}");
-        let read = |name: &str| fs::read_to_string(folder.join("logs").join(name)).unwrap();
+        let read = |name: &str| fs::read_to_string(directory.join("logs").join(name)).unwrap();
         assert_eq!(read(old), "first\n2nd\n");
         assert_eq!(read(new), "a line that is too long\n");
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]
     fn backups_are_pruned_by_count_and_age_and_compressed() {
-        let folder = scratch("old-logs");
-        fs::create_dir_all(&folder).unwrap();
+        let directory = scratch("old-logs");
+        fs::create_dir_all(&directory).unwrap();
         let others = ["etcd.log", "etcd-notes.log", "other-2026-01-09T00-00-00.000.log"];
         let old = |day: u32| format!("etcd-2026-01-0{day}T00-00-00.000.log");
         for name in others.map(str::to_owned).into_iter().chain((1..=8).map(old)) {
-            fs::write(folder.join(&name), name).unwrap();
+            fs::write(directory.join(&name), name).unwrap();
         }
-        let all = Names::of(&folder.join("etcd.log"));
+        let all = Names::of(&directory.join("etcd.log"));
         let now = DateTime::constant(2026, 1, 9, 0, 0, 0, 0);
         let prune_backups = |rotation: Rotation| {
             all.prune_backups(&rotation, now).unwrap();
-            names(&folder).into_iter().filter(|name| !others.contains(&&**name)).collect::<Vec<_>>()
+            names(&directory)
+                .into_iter()
+                .filter(|name| !others.contains(&&**name))
+                .collect::<Vec<_>>()
         };
         assert_eq!(prune_backups(rotation(1)).len(), 8);
         let week = Rotation { days_max: 7, ..rotation(1) };
@@ -247,10 +250,10 @@ mod tests {
         assert_eq!(prune_backups(three), compressed);
         assert_eq!(prune_backups(three), compressed);
         let mut text = String::new();
-        let file = File::open(folder.join(&compressed[0])).unwrap();
+        let file = File::open(directory.join(&compressed[0])).unwrap();
         GzDecoder::new(file).read_to_string(&mut text).unwrap();
         assert_eq!(text, old(6));
-        assert_eq!(names(&folder).len(), 3 + others.len());
-        fs::remove_dir_all(folder).unwrap();
+        assert_eq!(names(&directory).len(), 3 + others.len());
+        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -98,9 +98,9 @@ fn startup_errors_have_etcds_messages_and_exit_codes() {
 #[test]
 fn a_full_log_is_rotated_and_compressed() {
     let scratch = Scratch::new("log");
-    let folder = scratch.path("logs");
+    let directory = scratch.path("logs");
     let log = scratch.path("logs/n1.log");
-    std::fs::create_dir(&folder).expect("there is room");
+    std::fs::create_dir(&directory).expect("there is room");
     std::fs::write(&log, vec![b'x'; 1 << 20]).expect("there is room");
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     cluster.flags = vec![
@@ -111,7 +111,7 @@ fn a_full_log_is_rotated_and_compressed() {
     let mut member = cluster.start(0, &detcd());
     member.wait_until_ready();
     member.wait_until(|_| {
-        let files = std::fs::read_dir(&folder).expect("it is there").flatten();
+        let files = std::fs::read_dir(&directory).expect("it is there").flatten();
         let names: Vec<String> =
             files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
         names.len() == 2 && names.iter().any(|name| name.ends_with(".log.gz"))

@@ -11,8 +11,8 @@ use detsim_record::words::seconds;
 use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdict, file_stem};
 use detsim_servers::goroutines;
 
-use crate::folder::Folder;
 use crate::job::{Job, in_steps, run_in, supervise};
+use crate::output_directory::OutputDirectory;
 use crate::worlds::Choice;
 use crate::{Usage, interrupt};
 
@@ -35,21 +35,21 @@ impl Host {
         goroutines::parse(&self.name.0, &self.dump)
     }
 
-    /// Writes its disk as the folder `STEM`, and its dump as `STEM.goroutines`.
+    /// Writes its disk as the directory `STEM`, and its dump as `STEM.goroutines`.
     ///
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn save(&self, folder: &Folder) -> io::Result<()> {
+    pub fn save(&self, directory: &OutputDirectory) -> io::Result<()> {
         for DiskFile { path, bytes, length } in &self.files {
             let is_inside =
                 Path::new(path).components().all(|it| matches!(it, Component::Normal(_)));
             assert!(is_inside, "a simulated disk resolves `..` before it creates {path}");
-            let file = folder.put(&format!("{}/{path}", self.stem), bytes)?;
+            let file = directory.put(&format!("{}/{path}", self.stem), bytes)?;
             std::fs::File::options().write(true).open(file)?.set_len(*length)?;
         }
         if !self.dump.is_empty() {
-            folder.put(&format!("{}.goroutines", self.stem), &self.dump)?;
+            directory.put(&format!("{}.goroutines", self.stem), &self.dump)?;
         }
         Ok(())
     }

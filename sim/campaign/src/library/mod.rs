@@ -1,9 +1,10 @@
-//! Finds scenarios: in the nearest `scenarios` folder in or above the current directory, or else
+//! Finds scenarios: in the nearest `scenarios` directory in or above the current directory, or else
 //! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or page,
 //! which contain its plan.
 //!
-//! A scenario's name is its top-level folder (its group) plus its file name without the extension.
-//! Subfolders are not part of the name, so moving a scenario within its group does not rename it.
+//! A scenario's name is its top-level directory (its group) plus its file name without the
+//! extension. Subdirectories are not part of the name, so moving a scenario within its group does
+//! not rename it.
 
 pub mod cluster;
 
@@ -171,13 +172,13 @@ pub struct Library {
 struct Entry {
     /// `disk/full`; the path if another scenario of the group has the same stem.
     name: String,
-    /// Below the library's folder, without the extension: `disk/space/full`.
+    /// Below the library's directory, without the extension: `disk/space/full`.
     path: String,
     text: Text,
 }
 
 impl Entry {
-    /// Whether this is its name or its path, or a folder above it.
+    /// Whether this is its name or its path, or a directory above it.
     fn is_selected_by(&self, selected: &str) -> bool {
         self.name == selected || Path::new(&self.path).starts_with(selected) && !selected.is_empty()
     }
@@ -199,7 +200,7 @@ impl Entry {
     }
 }
 
-/// A path without the folders between its first and its last part.
+/// A path without the directories between its first and its last part.
 fn name_of(path: &str) -> String {
     match (path.split_once('/'), path.rsplit_once('/')) {
         (Some((group, _)), Some((_, stem))) => format!("{group}/{stem}"),
@@ -214,12 +215,12 @@ enum Text {
 }
 
 impl Library {
-    /// Finds the `scenarios` folder, falling back to the embedded copies.
+    /// Finds the `scenarios` directory, falling back to the embedded copies.
     pub fn find(registry: Registry) -> Library {
         let here = std::env::current_dir().unwrap_or_default();
         let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
         if let Some(root) = root {
-            return Library::in_folder(&root, registry);
+            return Library::in_directory(&root, registry);
         }
         Library::embedded(registry)
     }
@@ -232,7 +233,7 @@ impl Library {
     }
 
     /// The scenarios and plans in and below `root`.
-    pub fn in_folder(root: &Path, registry: Registry) -> Library {
+    pub fn in_directory(root: &Path, registry: Registry) -> Library {
         let mut entries = Vec::new();
         collect(root, root, &mut entries);
         Library::named(entries, registry)
@@ -269,7 +270,7 @@ impl Library {
     }
 
     /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
-    /// or folder; all but the profiles if none is named. All deployment files together give one
+    /// or directory; all but the profiles if none is named. All deployment files together give one
     /// scenario.
     ///
     /// # Errors
@@ -314,8 +315,8 @@ impl Library {
     }
 
     fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
-        // The user's folder may be named like a group.
-        let files = Library::in_folder(Path::new(selected), self.registry).files();
+        // The user's directory may be named like a group.
+        let files = Library::in_directory(Path::new(selected), self.registry).files();
         if !files.is_empty() {
             let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
             return files.into_iter().map(load).collect();
@@ -331,13 +332,13 @@ impl Library {
         if path.is_file() {
             return Ok(vec![load_file(selected, path, self.registry)?]);
         }
-        // A folder of the user's own scenarios does not hide the shipped ones.
+        // A directory of the user's own scenarios does not hide the shipped ones.
         let shipped = Library::embedded(self.registry).group(selected)?;
         if !shipped.is_empty() {
             return Ok(shipped);
         }
         if path.is_dir() {
-            return Err(Usage(format!("the folder {selected} has no file named *.scenario")));
+            return Err(Usage(format!("the directory {selected} has no file named *.scenario")));
         }
         if let Some(now) = name_of(selected).strip_prefix("profiles/").and_then(successor) {
             return Err(Usage(format!("`{selected}` no longer exists: use `{now}` in its place")));
@@ -350,7 +351,7 @@ impl Library {
 }
 
 fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
-    // A folder that cannot be read holds no scenarios.
+    // A directory that cannot be read holds no scenarios.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         // Reports have scenarios too: those of failed runs.
@@ -472,7 +473,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
+    fn directories_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
         let paths = ["alone", "a/b", "a/x/c", "a/x/d", "a/y/d", "a/xx/e", "b/x/c"];
         let entries = paths.map(|path| (path.to_owned(), Text::Embedded("cluster n1\nstart n1\n")));
         let library = Library::named(entries.into(), Registry::BUILT_IN);

@@ -1,16 +1,16 @@
-//! Saves a run's HTML report, `NAME.html`, and its members' files, in the folder `NAME.members`.
+//! Saves a run's HTML report, `NAME.html`, and its members' files, in the directory `NAME.members`.
 //! These are each member's log and, for real servers, the data directories and saved snapshots.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim_process::copy_folder;
-use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_folder};
+use detsim_process::copy_directory;
+use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_directory};
 use detsim_reports::page;
 use detsim_results::run_summary::RunSummary;
 
-use super::folder::{Folder, write};
+use super::output_directory::{OutputDirectory, write};
 use crate::Usage;
 use crate::paths::{is_same, shown};
 
@@ -26,64 +26,65 @@ pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<
     if is_stream || record.evidence.logs.is_empty() {
         return write(file, page::page_with(record, command));
     }
-    let folder = destination(file, record);
-    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    let target = destination(file, record);
+    let name = target.file_name().unwrap_or_default().to_string_lossy();
     write(file, page::page_beside(record, command, Some(&name)))?;
     match &record.evidence.directory {
-        Some(directory) if is_same(directory.path(), &folder) => Ok(()),
-        Some(directory) if directory.path().exists() => copy_folder(directory.path(), &folder),
-        _ => write_logs(&folder, record),
+        Some(directory) if is_same(directory.path(), &target) => Ok(()),
+        Some(directory) if directory.path().exists() => copy_directory(directory.path(), &target),
+        _ => write_logs(&target, record),
     }
 }
 
-/// Writes the logs alone into `folder`: the real servers' own files, or else the record's lines.
+/// Writes the logs alone into `directory`: the real servers' own files, or else the record's lines.
 ///
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
+pub fn write_logs(target: &Path, record: &RunRecord) -> io::Result<()> {
     let members = record.history.members.iter().zip(&record.evidence.logs);
     for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
         let own = record.evidence.directory.as_ref().map(|it| it.path().join(&name));
         let text = own.and_then(|own| std::fs::read(own).ok());
-        write(&folder.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
+        write(&target.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
     }
     Ok(())
 }
 
-/// Keeps the only run of a command in its folder. Returns the path of its page, for display.
+/// Keeps the only run of a command in its directory. Returns the path of its page, for display.
 ///
 /// # Errors
 ///
 /// If a file cannot be written.
 pub fn keep_run(
-    folder: &Folder,
+    target: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
 ) -> Result<String, Usage> {
-    let name = folder.name(record);
-    let location = shown(folder.path());
-    let kept = folder.keep(&name, record, summary);
+    let name = target.name(record);
+    let location = shown(target.path());
+    let kept = target.keep(&name, record, summary);
     kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
     Ok(format!("{location}/{name}.html"))
 }
 
 /// Gives a record that was read from `file` the real servers' files that were kept beside it.
 pub fn find_beside(file: &Path, record: &mut RunRecord) {
-    let folder = beside(&file.with_extension("html"));
-    if !record.evidence.servers.is_empty() && holds_disks(&folder) {
-        record.evidence.directory = Some(Directory(Arc::new(folder)));
+    let target = beside(&file.with_extension("html"));
+    if !record.evidence.servers.is_empty() && holds_disks(&target) {
+        record.evidence.directory = Some(Directory(Arc::new(target)));
     }
 }
 
-/// The usual folder of the members' files for a page.
+/// The usual directory of the members' files for a page.
 pub fn beside(page: &Path) -> PathBuf {
-    members_folder(&page.to_string_lossy()).into()
+    members_directory(&page.to_string_lossy()).into()
 }
 
-/// The usual folder, or a numbered one if that is taken. The logs of a page that is being replaced
-/// are replaced with it, but never another run's data directories, which nothing could make again.
+/// The usual directory, or a numbered one if that is taken. The logs of a page that is being
+/// replaced are replaced with it, but never another run's data directories, which nothing could
+/// make again.
 fn destination(page: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(page);
     let own = record.evidence.directory.as_ref();
@@ -96,6 +97,6 @@ fn destination(page: &Path, record: &RunRecord) -> PathBuf {
     std::iter::once(usual.clone()).chain(numbered).find(is_free).expect("numbers do not end")
 }
 
-fn holds_disks(folder: &Path) -> bool {
-    std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
+fn holds_disks(target: &Path) -> bool {
+    std::fs::read_dir(target).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
 }

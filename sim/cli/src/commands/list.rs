@@ -11,8 +11,8 @@ use detsim::language::promises::check_of;
 use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
-use detsim_campaign::folder::write;
 use detsim_campaign::library::{Library, Loaded, canonical};
+use detsim_campaign::output_directory::write;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{Context, USAGE, Usage};
@@ -54,7 +54,8 @@ pub struct List {
 
 #[derive(Args, Debug)]
 pub struct Fmt {
-    /// Files, folders, or `-` to format standard input to standard output. Default: all scenarios.
+    /// Files, directories, or `-` to format standard input to standard output. Default: all
+    /// scenarios.
     files: Vec<PathBuf>,
     /// Report what would change, without changing it.
     #[arg(long)]
@@ -285,7 +286,7 @@ pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
         return Ok(0);
     }
     let expand = |path: &PathBuf| match path.is_dir() {
-        true => Library::in_folder(path, context.registry).files(),
+        true => Library::in_directory(path, context.registry).files(),
         false => vec![path.clone()],
     };
     let files = match files {

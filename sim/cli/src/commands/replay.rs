@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::{Context, Usage, inside, interrupt};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
@@ -212,10 +212,10 @@ fn look(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usa
         return inside::debug(job, choice, at, host);
     }
     let hosts = inside::hosts_at(job, choice, at)?;
-    let folder = Folder::open(None, "replay")?;
+    let directory = OutputDirectory::open(None, "replay")?;
     for host in &hosts {
-        let path = shown(&folder.path().join(&host.stem));
-        host.save(&folder).map_err(|error| Usage(format!("{path}: {error}")))?;
+        let path = shown(&directory.path().join(&host.stem));
+        host.save(&directory).map_err(|error| Usage(format!("{path}: {error}")))?;
         println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
         println!("  disk: {}", if host.files.is_empty() { "empty" } else { &path });
         let stacks = host.goroutines();

@@ -90,7 +90,7 @@ pub fn default_command(context: &Context, how: &RunArgs) -> Result<u8, Usage> {
     if options.seeds.is_none() && options.budget.is_none() {
         let library = context.library();
         let tour = tour::scenarios();
-        // Beside a folder of the user's own scenarios, success must mean that those have passed.
+        // Beside a directory of the user's own scenarios, success must mean that those have passed.
         options.is_tour = tour.iter().all(|name| library.names().any(|known| known == name));
         options.scenarios = if options.is_tour { tour } else { Vec::new() };
         options.seeds = Some(Seeds::one(1));
@@ -126,7 +126,7 @@ fn print(done: &Runs, how: &RunArgs) {
     let colours = how.look.colours();
     let rows = match how.verbose {
         true => summary::table(runs, colours),
-        false => summary::renamed_table(&summary::by_folder(runs), &Tally::of(runs), colours),
+        false => summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours),
     };
     print!("{rows}{}", done.requested.summary(&done.requests()));
     if let Some(line) = skipped(runs).filter(|_| done.is_long() && !how.verbose) {

@@ -104,7 +104,7 @@ fn night_seeds(text: &str) -> Result<NightSeeds, &'static str> {
 pub struct Merge {
     /// The output directories of the shards.
     #[arg(required = true)]
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
     #[command(flatten)]
     report: ReportArgs,
     #[command(flatten)]
@@ -300,7 +300,7 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
 pub fn merge(context: &Context, command: Merge) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.report, &command.criteria])?;
     let format = &command.report.format;
-    Ok(match merge::merge(context, &command.folders, &command.memory.options())? {
+    Ok(match merge::merge(context, &command.directories, &command.memory.options())? {
         Merged::Sweep(swept) => print_sweep(&swept, format, command.look),
         Merged::Night(nights) => print_night(&nights, format),
     })

@@ -40,7 +40,7 @@ pub fn scenarios() -> Vec<String> {
 /// pass, because only the usual report explains anything else.
 pub fn screen(program: &str, done: &Runs) -> Option<String> {
     let runs = &done.runs;
-    let folder = shown(&done.conclusion.directory);
+    let directory = shown(&done.conclusion.directory);
     let first = runs.first()?;
     let servers = first.tested().join(" and ");
     let seed = first.seed;
@@ -56,7 +56,8 @@ pub fn screen(program: &str, done: &Runs) -> Option<String> {
             }
             None => "  passed: no checker found a violation\n".to_owned(),
         };
-        let _ = writeln!(text, "\n{}{verdict}  {folder}/{}", wrap("", story), run.page.as_ref()?);
+        let _ =
+            writeln!(text, "\n{}{verdict}  {directory}/{}", wrap("", story), run.page.as_ref()?);
     }
     let (name, _) = ACCIDENTS[0];
     let _ = writeln!(text, "\nRead a scenario:    {program} show {name}");

@@ -3,7 +3,7 @@
 use super::super::{Workdir, text};
 use super::printed;
 
-/// A folder with the client; `None` if this machine cannot run applications.
+/// A directory with the client; `None` if this machine cannot run applications.
 fn workdir(name: &str) -> Option<Workdir> {
     let workdir = Workdir::new(name);
     std::fs::write(workdir.0.join("client.sh"), include_str!("client.sh")).unwrap();

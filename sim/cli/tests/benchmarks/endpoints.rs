@@ -13,11 +13,11 @@ struct Server {
 }
 
 impl Server {
-    fn start(etcd: &Path, folder: &Path) -> Server {
+    fn start(etcd: &Path, directory: &Path) -> Server {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [endpoint, peer] = listeners.map(|it| format!("http://{}", it.local_addr().unwrap()));
         let mut command = Command::new(etcd);
-        command.arg("--data-dir").arg(folder).arg(format!("--initial-cluster=default={peer}"));
+        command.arg("--data-dir").arg(directory).arg(format!("--initial-cluster=default={peer}"));
         command.args(["--listen-client-urls", &endpoint, "--advertise-client-urls", &endpoint]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--heartbeat-interval=20", "--election-timeout=200"]);

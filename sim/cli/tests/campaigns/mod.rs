@@ -82,8 +82,8 @@ fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
 }
 
 #[test]
-fn a_check_of_determinism_leaves_no_folder() {
-    let workdir = workdir("no-folder");
+fn a_check_of_determinism_leaves_no_directory() {
+    let workdir = workdir("no-directory");
     workdir.check("run good --seed 1 --check-determinism", 0, &["identical events"]);
     assert!(!workdir.0.join("detsim-out").exists());
 }

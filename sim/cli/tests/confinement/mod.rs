@@ -11,8 +11,9 @@ const CLUSTER: &str = "cluster n1 heartbeat-interval=20 election-timeout=200";
 const PASSED: &str = " 1  passed";
 const FILES: [&str; 2] = ["0.wal", "0.db"];
 
-/// Runs a scenario on real etcd, and asserts what it prints. `THEIRS` stands for a folder of the
-/// user's, which must stay as it is. So must one that has the name of the first temporary folder.
+/// Runs a scenario on real etcd, and asserts what it prints. `THEIRS` stands for a directory of the
+/// user's, which must stay as it is. So must one that has the name of the first temporary
+/// directory.
 fn assert_confined(test: &str, scenario: &str, expected: &str) {
     let etcd = scripts::peers::etcd();
     let workdir = Workdir::new(test);
@@ -32,9 +33,9 @@ fn assert_confined(test: &str, scenario: &str, expected: &str) {
     assert!(is_intact(&theirs) && is_intact(&workdir.0.join("namesake")), "{scenario}");
 }
 
-fn is_intact(folder: &Path) -> bool {
-    FILES.iter().all(|file| fs::read(folder.join(file)).is_ok_and(|it| it == b"theirs"))
-        && fs::read_dir(folder).unwrap().count() == FILES.len()
+fn is_intact(directory: &Path) -> bool {
+    FILES.iter().all(|file| fs::read(directory.join(file)).is_ok_and(|it| it == b"theirs"))
+        && fs::read_dir(directory).unwrap().count() == FILES.len()
 }
 
 #[test]
@@ -103,8 +104,8 @@ fn no_link_is_followed() {
 }
 
 #[test]
-fn a_folder_with_other_files_takes_no_output() {
-    let workdir = Workdir::new("taken-folders");
+fn a_directory_with_other_files_takes_no_output() {
+    let workdir = Workdir::new("taken-directories");
     fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\ncheck all\n").unwrap();
     fs::create_dir(workdir.0.join("nights")).unwrap();
     for line in [

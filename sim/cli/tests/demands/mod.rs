@@ -13,14 +13,14 @@ const CHECKS_NOTHING: &str = "cluster n1\nstart all\nworkload register\nrun 1s\n
 /// Whether its nemesis fires in time depends on the seed.
 const SOMETIMES_IDLE: &str = "cluster n1\nstart all\nput k v\n\
                               nemesis pause every=100ms..4s for=10ms\nrun 2s\ncheck all\n";
-/// The commands for many seeds of the folder `ci`.
+/// The commands for many seeds of the directory `ci`.
 const MANY: [&str; 3] = ["run ci --seeds 1..8", "sweep ci --seeds 1..8", "nightly ci --seeds 8"];
 
 fn skipped() -> String {
     format!("needs real-processes\n{PASSES}")
 }
 
-/// A folder `ci` with `it.scenario`, beside one that passes.
+/// A directory `ci` with `it.scenario`, beside one that passes.
 fn team(name: &str, scenario: &str) -> Workdir {
     let workdir = Workdir::new(name);
     std::fs::create_dir(workdir.0.join("ci")).unwrap();
@@ -190,7 +190,7 @@ fn etcd_is_not_taken_for_detcd() {
 }
 
 #[test]
-fn a_plan_in_a_folder_is_run() {
+fn a_plan_in_a_directory_is_run() {
     let workdir = team("kept-plan", PASSES);
     workdir.write("ci/it.plan", &format!("seed 1\n{}", PASSES.replace("value=v", "value=w")));
     for command in MANY {

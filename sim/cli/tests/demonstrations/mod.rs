@@ -98,9 +98,9 @@ fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
 #[test]
 fn a_long_run_counts_what_it_demonstrated_and_what_it_skipped() {
     let workdir = Workdir::new("long-run");
-    let folder = workdir.0.join("scenarios");
-    std::fs::create_dir(&folder).unwrap();
-    let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
+    let directory = workdir.0.join("scenarios");
+    std::fs::create_dir(&directory).unwrap();
+    let write = |name: &str, text: &str| std::fs::write(directory.join(name), text).unwrap();
     for number in 0..40 {
         write(&format!("real-{number}.scenario"), "needs real-processes\ncluster n1\nstart all\n");
     }

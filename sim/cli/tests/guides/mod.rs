@@ -1,4 +1,4 @@
-//! Runs the README and the guides, each from top to bottom in an empty folder, and compares what
+//! Runs the README and the guides, each from top to bottom in an empty directory, and compares what
 //! their commands print. A code fence says by its first line what it is:
 //!
 //! * `text file=NAME` is written to that file.
@@ -60,7 +60,7 @@ fn lines_match(patterns: &[&str], lines: &[&str]) -> bool {
     }
 }
 
-/// A reader's shell, in a folder of their own.
+/// A reader's shell, in a directory of their own.
 struct Shell {
     workdir: Workdir,
     etcd: Option<PathBuf>,
@@ -167,9 +167,9 @@ fn the_longer_examples_print_what_they_say() {
 
 fn follow_guides(is_full: bool) {
     let root = root();
-    let guides = ["docs", "docs/applications"].into_iter().flat_map(|folder| {
-        let entries = std::fs::read_dir(root.join(folder)).unwrap();
-        entries.map(move |entry| format!("{folder}/{}", entry.unwrap().file_name().display()))
+    let guides = ["docs", "docs/applications"].into_iter().flat_map(|directory| {
+        let entries = std::fs::read_dir(root.join(directory)).unwrap();
+        entries.map(move |entry| format!("{directory}/{}", entry.unwrap().file_name().display()))
     });
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
     names.push("scenarios/profiles/README.md".to_owned());

@@ -6,24 +6,25 @@ use std::process::Command;
 
 use super::{Workdir, text};
 
-fn folders(path: &Path) -> Vec<PathBuf> {
+fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
     entries.filter(|path| path.is_dir()).collect()
 }
 
-/// Unpacks an archive, and returns the folder of each history in it.
+/// Unpacks an archive, and returns the directory of each history in it.
 pub fn unpack(workdir: &Workdir, name: &str) -> Vec<PathBuf> {
     let ours = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/histories");
     let fixtures = std::env::var_os("DETCD_HISTORY_FIXTURES").map_or_else(ours, PathBuf::from);
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(fixtures.join(format!("{name}.tar.gz"))).current_dir(&workdir.0);
     assert!(tar.status().unwrap().success());
-    folders(&workdir.0).iter().flat_map(|run| folders(run)).collect()
+    directories(&workdir.0).iter().flat_map(|run| directories(run)).collect()
 }
 
-/// Checks a history, which must get the verdict in its folder. Returns the output of a violation.
-fn violation(workdir: &Workdir, folder: &Path, history: &Path) -> Option<String> {
-    let theirs = std::fs::read_to_string(folder.join("VERDICT")).unwrap();
+/// Checks a history, which must get the verdict in its directory. Returns the output of a
+/// violation.
+fn violation(workdir: &Workdir, directory: &Path, history: &Path) -> Option<String> {
+    let theirs = std::fs::read_to_string(directory.join("VERDICT")).unwrap();
     let is_violated = theirs.starts_with("violation");
     let output = workdir.detsim(&["check"]).arg(history).output().unwrap();
     let given = text(&output.stdout) + &text(&output.stderr);

@@ -18,7 +18,7 @@ const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\nche
 const FAILS: &str = "cluster n1\nstart all\nput k v\nget k; expect value=w\ncheck all\n";
 const FAILURE: &str = "expect/answer in ci/bad.scenario";
 
-/// A team's folder `ci`, with a scenario that passes and one that fails.
+/// A team's directory `ci`, with a scenario that passes and one that fails.
 fn team(name: &str) -> Workdir {
     let workdir = Workdir::new(name);
     fs::create_dir(workdir.0.join("ci")).unwrap();

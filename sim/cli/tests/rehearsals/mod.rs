@@ -24,7 +24,7 @@ struct Done {
 }
 
 impl Done {
-    /// Runs a command line in which `@` stands for the folder of fixtures.
+    /// Runs a command line in which `@` stands for the directory of fixtures.
     fn of(workdir: &Workdir, line: &str) -> Done {
         let words: Vec<String> = line.split(' ').map(|it| it.replace('@', FIXTURES)).collect();
         let output = workdir.run(&words.iter().map(String::as_str).collect::<Vec<_>>());

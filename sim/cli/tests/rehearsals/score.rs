@@ -2,7 +2,7 @@
 
 use super::{Done, FIXTURES, Workdir, write};
 
-/// Calls `check` with a folder that holds one file of a group, with its name and with its text.
+/// Calls `check` with a directory that holds one file of a group, with its name and with its text.
 fn for_each_file(group: &str, count: usize, check: impl Fn(&Workdir, &str, &str)) {
     let files = Vec::from_iter(
         std::fs::read_dir(format!("{FIXTURES}/rehearsals/{group}")).unwrap().flatten(),

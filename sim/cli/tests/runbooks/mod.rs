@@ -14,7 +14,7 @@ const RESTORE: &str = "systemctl stop etcd; mv /data /old
 const CLUSTER: &str = "option linger=1s\ncluster n1 n2\n";
 const BUMP: &str = "--bump-revision 1000 --mark-compacted";
 
-/// A folder with a script.
+/// A directory with a script.
 struct Runbook(Workdir);
 
 impl Runbook {

@@ -9,11 +9,11 @@ use detsim_record::RunRecord;
 
 use super::{Workdir, skip, text};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/verdicts");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/verdicts");
 
-/// Runs a scenario of this folder, and asserts its exit code and a part of what it prints.
+/// Runs a scenario of this directory, and asserts its exit code and a part of what it prints.
 fn assert_ends(workdir: &Workdir, name: &str, options: &str, (code, words): (i32, &str)) {
-    let file = format!("{FOLDER}/{name}.scenario");
+    let file = format!("{DIRECTORY}/{name}.scenario");
     let mut arguments = vec!["run", &file, "--seed", "1", "--shrink", "0s"];
     arguments.extend(options.split_whitespace());
     let output = workdir.run(&arguments);
@@ -136,7 +136,7 @@ fn neither_a_requested_stop_nor_an_unsupported_call_hides_a_failure() {
     let workdir = Workdir::new("stand-ins");
     for (program, definition) in [("stand-in", "-DSUPPORTED"), ("unsupported", "-DUNSUPPORTED")] {
         let mut cc = Command::new("cc");
-        cc.args(["-w", definition, &format!("{FOLDER}/stand-in.c"), "-o", program]);
+        cc.args(["-w", definition, &format!("{DIRECTORY}/stand-in.c"), "-o", program]);
         assert!(cc.current_dir(&workdir.0).status().unwrap().success());
     }
     let lost = (1, "linearizability/lost-write");

@@ -12,8 +12,8 @@ const SERVER: &str = "go.etcd.io/etcd/server/v3";
 const PUT: &str = "storage/mvcc.(*storeTxnWrite).put";
 const GRANT: &str = "lease.(*lessor).Grant";
 
-fn function(workdir: &Workdir, folder: &str, name: &str) -> Value {
-    let all: Value = read(workdir, &format!("{folder}/coverage.json")).parse().unwrap();
+fn function(workdir: &Workdir, directory: &str, name: &str) -> Value {
+    let all: Value = read(workdir, &format!("{directory}/coverage.json")).parse().unwrap();
     all["functions"][format!("{SERVER}/{name}")].clone()
 }
 

@@ -45,7 +45,7 @@ fn read(workdir: &Workdir, file: &str) -> String {
     std::fs::read_to_string(workdir.0.join(file)).unwrap()
 }
 
-/// A folder with the failed run `out/wrong-1`, and the options of its world.
+/// A directory with the failed run `out/wrong-1`, and the options of its world.
 fn failed_in_the_sandbox(name: &str) -> (Workdir, String) {
     let world = format!("--world sandbox --server etcd={}", scripts::peers::etcd().display());
     let workdir = Workdir::new(name);

@@ -6,16 +6,16 @@ use std::path::PathBuf;
 
 use super::{Workdir, failed_in_the_sandbox, read, shell};
 
-/// Serves a folder over HTTP on loopback, until the tests end. Returns its URL.
+/// Serves a directory over HTTP on loopback, until the tests end. Returns its URL.
 #[allow(clippy::disallowed_methods, reason = "it is a real server")]
-fn serve(folder: PathBuf) -> String {
+fn serve(directory: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|it| !it.is_empty()).collect();
-            let body = std::fs::read(folder.join(&head[0].split(' ').nth(1).unwrap()[1..]));
+            let body = std::fs::read(directory.join(&head[0].split(' ').nth(1).unwrap()[1..]));
             let status = if body.is_ok() { "200 OK" } else { "404 Not Found" };
             write!(stream, "HTTP/1.0 {status}\r\n\r\n").unwrap();
             stream.write_all(&body.unwrap_or_default()).unwrap();

@@ -84,7 +84,7 @@ fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
         None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
         None => return Err("missing field `condition`".to_owned()),
     };
-    // The folders of the machine that built the program say nothing.
+    // The directories of the machine that built the program say nothing.
     let location: Value = field(members, "location").unwrap_or_default();
     let file = location["file"].as_str().and_then(|it| it.rsplit('/').next());
     let location =

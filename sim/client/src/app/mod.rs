@@ -30,7 +30,7 @@ pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     if let Some(file) = program.files.iter().find(|it| !Path::new(it).exists()) {
         return Err(missing(format!("file {file} in {}", here.display())));
     }
-    let (folders, place) = match name.contains('/') {
+    let (directories, place) = match name.contains('/') {
         true => (vec![here.clone()], here.display().to_string()),
         false => {
             let path = std::env::var_os("PATH").unwrap_or_default();
@@ -40,7 +40,8 @@ pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     };
-    let found = folders.iter().map(|folder| here.join(folder).join(name)).find(is_program);
+    let found =
+        directories.iter().map(|directory| here.join(directory).join(name)).find(is_program);
     let place = if name.starts_with('/') { String::new() } else { format!(" in {place}") };
     found.ok_or_else(|| missing(format!("executable {name}{place}")))
 }

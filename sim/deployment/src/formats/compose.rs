@@ -75,13 +75,13 @@ fn of_service(service: &Value) -> Container {
 
 fn access(place: &Place, service: &Value, container: &Container) -> Access {
     let root = (service["read_only"] == true).then(|| ("a read-only root", place.clone()));
-    Access::of(container, root, |folder| {
+    Access::of(container, root, |directory| {
         let is_read_only = |volume: &Value| match volume
             .as_str()
             .map(|short| Vec::from_iter(short.split([':', ','])))
         {
-            Some(parts) => parts.get(1) == Some(&folder) && parts[2..].contains(&"ro"),
-            None => volume["target"] == folder && plain(&volume["read_only"]) == "true",
+            Some(parts) => parts.get(1) == Some(&directory) && parts[2..].contains(&"ro"),
+            None => volume["target"] == directory && plain(&volume["read_only"]) == "true",
         };
         items(&service["volumes"])
             .iter()
@@ -92,20 +92,20 @@ fn access(place: &Place, service: &Value, container: &Container) -> Access {
 
 /// The name that Compose gives the project without `--project-name`.
 fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String {
-    let folder = || {
+    let directory = || {
         let path = std::path::absolute(&text.path).ok()?;
-        let mut folder = path.parent()?.to_owned();
-        if folder.ends_with("..") {
-            folder = folder.canonicalize().ok()?;
+        let mut directory = path.parent()?.to_owned();
+        if directory.ends_with("..") {
+            directory = directory.canonicalize().ok()?;
         }
-        let name = folder.file_name()?.to_string_lossy().to_lowercase();
+        let name = directory.file_name()?.to_string_lossy().to_lowercase();
         Some(name.replace(
             |character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character),
             "",
         ))
     };
     let named = lookup(known, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));
-    named.or_else(folder).unwrap_or_default()
+    named.or_else(directory).unwrap_or_default()
 }
 
 impl Reader<'_> {

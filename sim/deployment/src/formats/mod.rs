@@ -338,7 +338,7 @@ const UNKNOWN: &str = "expected a systemd unit, manifests of Kubernetes, a Compo
                        that starts etcd, etcd's configuration file, or a file of ETCD_ variables";
 
 fn not_found(named: &str) -> String {
-    format!("{named} was not found: put it beside this file, or below the folder of --root")
+    format!("{named} was not found: put it beside this file, or below the directory of --root")
 }
 
 /// The file that a member sees at a path.

@@ -157,17 +157,18 @@ impl Deployment {
         Some((place.file.clone(), splice))
     }
 
-    /// The unified diff to the files of `after`, and the folder in which `patch -p1` applies it;
+    /// The unified diff to the files of `after`, and the directory in which `patch -p1` applies it;
     /// `None` if no file differs. It has no lines of context, since those might hold secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
             let new = after.texts.get(file).filter(|new| *new != old)?;
             Some((std::fs::canonicalize(file).ok()?, old, new))
         }));
-        let holds_all = |folder: &&Path| changed.iter().all(|(path, ..)| path.starts_with(folder));
-        let folder = changed.first()?.0.ancestors().skip(1).find(holds_all)?;
+        let holds_all =
+            |directory: &&Path| changed.iter().all(|(path, ..)| path.starts_with(directory));
+        let directory = changed.first()?.0.ancestors().skip(1).find(holds_all)?;
         let diffs = changed.iter().map(|(path, old, new)| {
-            let name = path.strip_prefix(folder).expect("the folder holds it").display();
+            let name = path.strip_prefix(directory).expect("the directory holds it").display();
             let [before, after] = ["a", "b"].map(|side| format!("{side}/{name}\t"));
             TextDiff::from_lines(old.as_str(), new.as_str())
                 .unified_diff()
@@ -175,7 +176,7 @@ impl Deployment {
                 .header(&before, &after)
                 .to_string()
         });
-        Some((folder.to_owned(), diffs.collect()))
+        Some((directory.to_owned(), diffs.collect()))
     }
 }
 

@@ -139,7 +139,7 @@ fn the_name_that_compose_generates_for_a_container_resolves() {
         );
         of_files(1, &[("e", &text)]).contains(&format!("resolve {name} "))
     };
-    // The file is in the folder `host`.
+    // The file is in the directory `host`.
     assert!(resolves("", "host-db-1") && resolves("name: shop\n", "shop-db-1"));
     assert!(!resolves("", "shop-db-1") && !resolves("name: shop\n", "host-db-1"));
 }

@@ -47,7 +47,7 @@ fn of_fixture(name: &str) -> String {
     printed(&Request { files: vec![fixture(name)], now_s: NOW_S, ..Request::default() })
 }
 
-/// The same for files in a folder of their own, of which the first `members` are passed.
+/// The same for files in a directory of their own, of which the first `members` are passed.
 fn of_files(members: usize, files: &[(&str, &str)]) -> String {
     with_files(members, files, printed)
 }
@@ -59,13 +59,13 @@ fn with_files(
 ) -> String {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let unique = format!("{}-{}", std::process::id(), CALLS.fetch_add(1, Ordering::Relaxed));
-    let folder = std::env::temp_dir().join(format!("detsim-deployment-{unique}/host"));
-    std::fs::create_dir_all(&folder).unwrap();
-    files.iter().for_each(|(name, text)| std::fs::write(folder.join(name), text).unwrap());
-    let passed = files[..members].iter().map(|(name, _)| folder.join(name)).collect();
+    let directory = std::env::temp_dir().join(format!("detsim-deployment-{unique}/host"));
+    std::fs::create_dir_all(&directory).unwrap();
+    files.iter().for_each(|(name, text)| std::fs::write(directory.join(name), text).unwrap());
+    let passed = files[..members].iter().map(|(name, _)| directory.join(name)).collect();
     let printed = printed(&Request { files: passed, now_s: NOW_S, ..Request::default() });
-    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
-    printed.replace(&format!("{}/", folder.display()), "")
+    std::fs::remove_dir_all(directory.parent().unwrap()).unwrap();
+    printed.replace(&format!("{}/", directory.display()), "")
 }
 
 fn of_unit(service: &str) -> String {

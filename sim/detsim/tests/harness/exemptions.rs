@@ -34,9 +34,9 @@ pub fn simulate(text: &str, seed: u64) -> RunRecord {
 fn scenario(exemption: Exemption) -> String {
     let group = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios/exemptions");
     let file = format!("{}.scenario", exemption.name());
-    let mut subjects = std::fs::read_dir(group).expect("the folder is there").flatten();
+    let mut subjects = std::fs::read_dir(group).expect("the directory is there").flatten();
     let text = subjects.find_map(|it| std::fs::read_to_string(it.path().join(&file)).ok());
-    text.unwrap_or_else(|| panic!("no folder of scenarios/exemptions has {file}"))
+    text.unwrap_or_else(|| panic!("no directory of scenarios/exemptions has {file}"))
 }
 
 fn findings(record: &RunRecord, selection: &Selection) -> Vec<Finding> {

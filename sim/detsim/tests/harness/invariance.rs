@@ -10,8 +10,9 @@ use detsim::run::{Registry, Setup, run};
 use detsim::{judge, loop_world};
 use detsim_record::RunRecord;
 
-fn scenarios(folder: &Path) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(folder).expect("it is a folder").flatten().map(|it| it.path());
+fn scenarios(directory: &Path) -> Vec<PathBuf> {
+    let paths =
+        std::fs::read_dir(directory).expect("it is a directory").flatten().map(|it| it.path());
     let all = paths.flat_map(|path| if path.is_dir() { scenarios(&path) } else { vec![path] });
     all.filter(|path| path.extension().is_some_and(|it| it == "scenario")).collect()
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a run's record | a JSON object with `history` | all checkers |
 //! | a detsim history | a JSON object with `operations` | all checkers |
-//! | etcd's robustness tests | an `Input` with a `Type`, or folders | etcd's model |
+//! | etcd's robustness tests | an `Input` with a `Type`, or directories | etcd's model |
 //! | Porcupine's operations | JSON with `Input` | `objects`, each key alone |
 //! | Jepsen's registers, strings and sets | EDN, JSON, or a log | `objects`, each key alone |
 //! | Elle's transactions | the same, with `[[:r k v] ...]` | `objects`, all keys together |
@@ -149,14 +149,14 @@ impl Imported {
     }
 }
 
-/// Reads a history from a file, or a report from a folder.
+/// Reads a history from a file, or a report from a directory.
 ///
 /// # Errors
 ///
 /// If the file cannot be read, is in no known format, or is malformed.
 pub fn read(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
     if path.is_dir() {
-        return robustness::folder(path, assumptions);
+        return robustness::directory(path, assumptions);
     }
     parse(path, &text(path)?, assumptions)
 }

@@ -64,9 +64,9 @@ fn conclude<R>(
     rendered: Rendered,
     cases: Vec<RunSummary>,
 ) -> Measured<R> {
-    let folder = &campaign.folder;
-    folder.note(folder.put("index.html", page));
-    folder.note(folder.put("figures.json", &rendered.json));
+    let directory = &campaign.directory;
+    directory.note(directory.put("index.html", page));
+    directory.note(directory.put("figures.json", &rendered.json));
     let worst = cases.iter().map(|case| case.verdict).max();
     let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));
     Measured { report, rendered, cases, conclusion }

@@ -16,15 +16,15 @@ fn by_promtool(series: &Series) -> Option<Vec<Fired>> {
     let paths = env::var_os("PATH")?;
     let program = env::split_paths(&paths).map(|it| it.join("promtool")).find(|it| it.is_file())?;
     let name = format!("detsim-alerts-{}-{}", process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let folder = env::temp_dir().join(name);
-    fs::create_dir(&folder).ok()?;
-    let ran = fs::write(folder.join(alerts::RULES_FILE), alerts::promtool_rules())
-        .and_then(|()| fs::write(folder.join("test.yml"), alerts::promtool_test(series)))
+    let directory = env::temp_dir().join(name);
+    fs::create_dir(&directory).ok()?;
+    let ran = fs::write(directory.join(alerts::RULES_FILE), alerts::promtool_rules())
+        .and_then(|()| fs::write(directory.join("test.yml"), alerts::promtool_test(series)))
         .and_then(|()| {
             let mut command = Command::new(program);
-            command.args(["test", "rules", "test.yml"]).current_dir(&folder).output()
+            command.args(["test", "rules", "test.yml"]).current_dir(&directory).output()
         });
-    let _ = fs::remove_dir_all(&folder);
+    let _ = fs::remove_dir_all(&directory);
     let printed = ran.map(|it| [it.stdout, it.stderr].concat()).ok()?;
     alerts::read_promtool(series, &String::from_utf8_lossy(&printed))
 }

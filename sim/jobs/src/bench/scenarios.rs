@@ -10,9 +10,9 @@ use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
 use detsim_campaign::demands::{Demands, Gate};
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{draw, run_in};
 use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
@@ -235,7 +235,7 @@ fn stem(scenario: &str) -> String {
 
 /// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
 fn save(
-    folder: &Folder,
+    directory: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
     is_shown: bool,
@@ -243,20 +243,20 @@ fn save(
     if record.operations > PAGE_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
         return Ok(None);
     }
-    let name = folder.free(format!("{}-{}", stem(&record.scenario), record.seed));
+    let name = directory.free(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
-        return folder.keep(&name, record, summary).map(|()| summary.page.clone());
+        return directory.keep(&name, record, summary).map(|()| summary.page.clone());
     }
     let page = format!("{name}.html");
-    folder.put_run(&page, record, &summary.command).map(|_| Some(page))
+    directory.put_run(&page, record, &summary.command).map(|_| Some(page))
 }
 
 /// Writes a scenario as it is run, and returns it under that file's name, for replays.
-fn saved(folder: &Folder, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
+fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
-    let file = folder.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
+    let file = directory.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
     let path =
-        folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
+        directory.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }
 
@@ -307,7 +307,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let comparisons = comparisons(options, &cases, &subjects, &stored.unwrap_or_default());
     let report = Report { fit, subjects, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();
-    let failures = summary::failures(&runs, &shown(campaign.folder.path()));
+    let failures = summary::failures(&runs, &shown(campaign.directory.path()));
     if !failures.is_empty() {
         text = format!("{text}\n{failures}");
     }
@@ -344,8 +344,9 @@ fn measure(
     seeds: Seeds,
     subjects: &mut [Subject],
 ) -> Result<(Vec<RunSummary>, Vec<RunSummary>), Usage> {
-    let folder = &campaign.folder;
-    let save_all = |case: &Case| case.placed.iter().map(|placed| saved(folder, placed)).collect();
+    let directory = &campaign.directory;
+    let save_all =
+        |case: &Case| case.placed.iter().map(|placed| saved(directory, placed)).collect();
     let files: Vec<Vec<Loaded>> = cases.iter().map(save_all).collect::<Result<_, _>>()?;
     let mut unknown = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
@@ -374,7 +375,7 @@ fn measure(
             unknown.push(own_case("saturation", verdict, why));
         }
         let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
-        let page = folder.note(save(folder, &record, &mut summary, is_shown));
+        let page = directory.note(save(directory, &record, &mut summary, is_shown));
         if is_shown {
             subject.page = page.flatten();
         }

@@ -10,7 +10,7 @@ use detsim::check::{self, Checker, Selection};
 use detsim_campaign::bundle::Bundle;
 use detsim_campaign::criteria::FIELD;
 use detsim_campaign::demands::Gate;
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Context, USAGE, Usage, binary};
@@ -51,7 +51,7 @@ pub struct Checked {
 /// If the report of a violation cannot be written.
 pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
     let gate = Gate::of(&context.criteria, None)?;
-    let mut results = Results { context, gate, folder: None, cases: Vec::new() };
+    let mut results = Results { context, gate, directory: None, cases: Vec::new() };
     let assumptions = Assumptions {
         ignored_fields: context.criteria.accepted(FIELD).map(str::to_owned).collect(),
         initial: options.initial.clone(),
@@ -96,7 +96,7 @@ struct Results<'a> {
     context: &'a Context,
     gate: Gate,
     /// It is created for the page of the first failure.
-    folder: Option<Folder>,
+    directory: Option<OutputDirectory>,
     /// One for each part of each file.
     cases: Vec<RunSummary>,
 }
@@ -162,14 +162,14 @@ impl Results<'_> {
 
     /// Writes a page and returns its path.
     fn write_page(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
-        let folder = match &mut self.folder {
-            Some(folder) => folder,
-            none => none.insert(Folder::open(self.context.out.as_deref(), "check")?),
+        let directory = match &mut self.directory {
+            Some(directory) => directory,
+            none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
-        let name = format!("{}.html", folder.free(page_name(record)));
-        folder
+        let name = format!("{}.html", directory.free(page_name(record)));
+        directory
             .put(&name, page::page_with(record, again))
-            .map_err(|error| Usage(format!("{}: {error}", shown(&folder.path().join(name)))))
+            .map_err(|error| Usage(format!("{}: {error}", shown(&directory.path().join(name)))))
     }
 }
 

@@ -20,9 +20,9 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::show_duration;
 use detsim_campaign::demands::Gate;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{Job, Keep, draw, inspect, run_in};
 use detsim_campaign::library::Loaded;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::Goal;
 use detsim_campaign::worlds::Choice;
@@ -218,7 +218,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
             if let Some(what) = scripted.describe(point.member, point.at) {
                 summary.explanation.insert_str(0, &format!("{} {what}. ", point.ending.sentence()));
             }
-            save(context, &campaign.folder, &record, &mut summary);
+            save(context, &campaign.directory, &record, &mut summary);
         }
         campaign.show_run(&record, &choice, &summary.command);
         done.runs.push_mut(summary).verdict
@@ -240,13 +240,18 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
 
 /// Saves a failed run. Its plan replays it, unless only the comparison with the crash-free run has
 /// found something.
-fn save(context: &Context, folder: &Folder, record: &RunRecord, summary: &mut RunSummary) {
-    let name = folder.name(record);
+fn save(
+    context: &Context,
+    directory: &OutputDirectory,
+    record: &RunRecord,
+    summary: &mut RunSummary,
+) {
+    let name = directory.name(record);
     if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
-        let plan = folder.path().join(format!("{name}.plan"));
+        let plan = directory.path().join(format!("{name}.plan"));
         summary.command = context.command(&["replay", &shown(&plan)], &[]);
     }
-    folder.note(folder.keep(&name, record, summary));
+    directory.note(directory.keep(&name, record, summary));
 }
 
 /// The enumerated crash point. The scenario's own ones come after it.

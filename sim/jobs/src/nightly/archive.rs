@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use detsim_campaign::Usage;
-use detsim_campaign::folder::write;
+use detsim_campaign::output_directory::write;
 use detsim_campaign::paths::{shown, tidy_path};
 use detsim_campaign::progress::Monitor;
 use detsim_record::words::and;
@@ -42,7 +42,7 @@ struct StoredRun {
 
 /// The archive, locked. Numeric keys are big-endian, so that they iterate in numeric order.
 pub struct Archive {
-    folder: PathBuf,
+    directory: PathBuf,
     database: Db,
     /// All nights, oldest first.
     pub nights: Vec<Night>,
@@ -52,45 +52,45 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Opens the archive in a folder, creating or repairing it if needed.
+    /// Opens the archive in a directory, creating or repairing it if needed.
     ///
     /// # Errors
     ///
     /// If it cannot be created, read or locked.
-    pub fn open(folder: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
-        let fail = |error: io::Error| fail(folder, &error);
-        let lock = lock(folder, monitor).map_err(fail)?;
-        let nights = Archive::read(folder)?;
-        fs::create_dir_all(folder.join(NIGHTS)).map_err(fail)?;
-        if !folder.join(".gitignore").exists() {
-            write(&folder.join(".gitignore"), "*\n").map_err(fail)?;
+    pub fn open(directory: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
+        let fail = |error: io::Error| fail(directory, &error);
+        let lock = lock(directory, monitor).map_err(fail)?;
+        let nights = Archive::read(directory)?;
+        fs::create_dir_all(directory.join(NIGHTS)).map_err(fail)?;
+        if !directory.join(".gitignore").exists() {
+            write(&directory.join(".gitignore"), "*\n").map_err(fail)?;
         }
         let mut repair = None;
-        let database = match open_database(folder) {
+        let database = match open_database(directory) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
-                let aside = move_database_aside(folder).map_err(fail)?;
+                let aside = move_database_aside(directory).map_err(fail)?;
                 repair = Some(format!(
                     "the archive's database of single runs was damaged, and was moved to {aside}"
                 ));
-                open_database(folder).map_err(fail)?
+                open_database(directory).map_err(fail)?
             }
             opened => opened.map_err(fail)?,
         };
-        Ok(Archive { folder: folder.to_owned(), database, nights, repair, _lock: lock })
+        Ok(Archive { directory: directory.to_owned(), database, nights, repair, _lock: lock })
     }
 
     /// Reads all nights, oldest first. It takes no lock, so many shards can read at once.
     ///
     /// # Errors
     ///
-    /// If the folder is not an archive of this format, or a night cannot be read.
-    pub fn read(folder: &Path) -> Result<Vec<Night>, Usage> {
-        let fail = |error: io::Error| fail(folder, &error);
-        require_archive(folder).map_err(fail)?;
+    /// If the directory is not an archive of this format, or a night cannot be read.
+    pub fn read(directory: &Path) -> Result<Vec<Night>, Usage> {
+        let fail = |error: io::Error| fail(directory, &error);
+        require_archive(directory).map_err(fail)?;
         let mut nights = Vec::new();
         let mut unreadable = String::new();
-        for number in night_numbers(folder).map_err(fail)? {
-            let file = file_of(folder, number);
+        for number in night_numbers(directory).map_err(fail)? {
+            let file = file_of(directory, number);
             match parse_night(&fs::read(&file).map_err(fail)?, number) {
                 Ok(night) => nights.push(night),
                 Err(why) => unreadable += &format!("  {} {why}\n", shown(&file)),
@@ -102,10 +102,10 @@ impl Archive {
         Err(Usage(format!(
             "the archive in {} cannot be read:\n{unreadable}\
              Nothing was run or changed. What you can do:\n  \
-             put back an earlier copy of the folder, such as last night's cache, or\n  \
+             put back an earlier copy of the directory, such as last night's cache, or\n  \
              replace each of these files with the night.json of that night's report, or\n  \
              remove them, to go on without those nights and their failures",
-            shown(folder)
+            shown(directory)
         )))
     }
 
@@ -122,7 +122,7 @@ impl Archive {
         oldest: Option<&Night>,
     ) -> Result<(), Usage> {
         let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
-        let mut written = write(&file_of(&self.folder, night.number), json);
+        let mut written = write(&file_of(&self.directory, night.number), json);
         runs(&mut |run| {
             if written.is_ok() {
                 written = self.put_run(night.number, run);
@@ -132,7 +132,7 @@ impl Archive {
             oldest.map_or(Ok(()), |oldest| self.remove_runs(oldest))?;
             Ok(self.database.flush().map(drop)?)
         });
-        kept.map_err(|error| fail(&self.folder, &error))
+        kept.map_err(|error| fail(&self.directory, &error))
     }
 
     fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
@@ -167,22 +167,22 @@ fn key(seed: u64, scenario: &str) -> Vec<u8> {
     [&seed.to_be_bytes()[..], &[0; 8], scenario.as_bytes()].concat()
 }
 
-/// The latest run of a scenario with a seed in the archive in `folder`, and its night.
+/// The latest run of a scenario with a seed in the archive in `directory`, and its night.
 ///
 /// # Errors
 ///
 /// If the archive has no such run, or cannot be read.
 pub fn find_run(
-    folder: &Path,
+    directory: &Path,
     scenario: &str,
     seed: u64,
     monitor: &dyn Monitor,
 ) -> Result<(Night, SeedResult), Usage> {
-    let nights = Archive::read(folder)?;
+    let nights = Archive::read(directory)?;
     if nights.is_empty() {
-        return Err(Usage(format!("{} holds no archived night", shown(folder))));
+        return Err(Usage(format!("{} holds no archived night", shown(directory))));
     }
-    let runs = runs_of_seed(folder, seed, monitor).map_err(|error| fail(folder, &error))?;
+    let runs = runs_of_seed(directory, seed, monitor).map_err(|error| fail(directory, &error))?;
     let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
     let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
     let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
@@ -200,70 +200,74 @@ pub fn find_run(
         (None, Some(night)) => format!("night {} did not run it, or it was not kept", night.number),
         (None, None) => "no night has had that seed".to_owned(),
     };
-    Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(folder))))
+    Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(directory))))
 }
 
 /// The runs of all scenarios with a seed.
-fn runs_of_seed(folder: &Path, seed: u64, monitor: &dyn Monitor) -> io::Result<Vec<StoredRun>> {
-    let _lock = lock(folder, monitor)?;
-    let seeds = open_database(folder)?.open_tree(SEEDS)?;
+fn runs_of_seed(directory: &Path, seed: u64, monitor: &dyn Monitor) -> io::Result<Vec<StoredRun>> {
+    let _lock = lock(directory, monitor)?;
+    let seeds = open_database(directory)?.open_tree(SEEDS)?;
     let values = seeds.scan_prefix(key(seed, "")).values();
     values.map(|value| Ok(serde_json::from_slice(&value?)?)).collect()
 }
 
-/// Creates the folder and locks it, waiting for another command if needed.
-fn lock(folder: &Path, monitor: &dyn Monitor) -> io::Result<File> {
-    fs::create_dir_all(folder)?;
-    let lock = File::open(folder)?;
+/// Creates the directory and locks it, waiting for another command if needed.
+fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    let lock = File::open(directory)?;
     if let Err(TryLockError::WouldBlock) = lock.try_lock() {
-        let location = shown(folder);
+        let location = shown(directory);
         monitor.note(&format!("waiting for another command that uses the archive in {location}"));
         lock.lock()?;
     }
     Ok(lock)
 }
 
-/// Fails unless the folder is missing, empty, or an archive of the current format.
-fn require_archive(folder: &Path) -> io::Result<()> {
-    // A name such as `db` or `nights` does not make a folder ours, so the database's settings must.
-    let is_archive = fs::read(folder.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
+/// Fails unless the directory is missing, empty, or an archive of the current format.
+fn require_archive(directory: &Path) -> io::Result<()> {
+    // A name such as `db` or `nights` does not make a directory ours, so the database's settings
+    // must.
+    let is_archive =
+        fs::read(directory.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
     let is_harmless = |name: &str| {
         [".gitignore", ".gitkeep", "lost+found", NIGHTS].contains(&name)
             || name.starts_with("damaged-")
             || is_of_database(name)
     };
-    let names = names_in(folder)?;
+    let names = names_in(directory)?;
     if !is_archive && !names.iter().all(|name| is_harmless(name)) {
-        return Err(io::Error::other("it holds other files; name an archive or an empty folder"));
-    }
-    if names.iter().any(|name| is_of_database(name)) && !folder.join(NIGHTS).exists() {
         return Err(io::Error::other(
-            "it has a database but no folder `nights`. Older versions of detsim wrote that format, \
-             and this one cannot read it. Nothing was changed. To begin again with night 1, name \
-             an empty folder with `--archive`",
+            "it holds other files; name an archive or an empty directory",
+        ));
+    }
+    if names.iter().any(|name| is_of_database(name)) && !directory.join(NIGHTS).exists() {
+        return Err(io::Error::other(
+            "it has a database but no directory `nights`. Older versions of detsim wrote that \
+             format, and this one cannot read it. Nothing was changed. To begin again with night \
+             1, name an empty directory with `--archive`",
         ));
     }
     Ok(())
 }
 
-fn file_of(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("{NIGHTS}/{number:05}.json"))
+fn file_of(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{NIGHTS}/{number:05}.json"))
 }
 
-/// The names of a folder's entries. A missing folder has none.
-fn names_in(folder: &Path) -> io::Result<Vec<String>> {
-    match fs::read_dir(folder) {
+/// The names of a directory's entries. A missing directory has none.
+fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect(),
     }
 }
 
-fn night_numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
+fn night_numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     let number = |name: &String| {
         let number = name.strip_suffix(".json")?.parse().ok()?;
-        file_of(folder, number).ends_with(name).then_some(number)
+        file_of(directory, number).ends_with(name).then_some(number)
     };
-    Ok(names_in(&folder.join(NIGHTS))?.iter().filter_map(number).collect())
+    Ok(names_in(&directory.join(NIGHTS))?.iter().filter_map(number).collect())
 }
 
 /// Parses the file of the night with this number. An error says what is wrong with the file.
@@ -281,10 +285,10 @@ fn is_of_database(name: &str) -> bool {
 }
 
 /// Opens the database. Damage is `ErrorKind::InvalidData`.
-fn open_database(folder: &Path) -> io::Result<Db> {
+fn open_database(directory: &Path) -> io::Result<Db> {
     let damaged = || io::Error::new(ErrorKind::InvalidData, "its database is damaged");
     let open = || -> io::Result<_> {
-        let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES);
+        let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
         let database = config.open().map_err(|error| match error {
             sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
             _ => damaged(),
@@ -296,19 +300,19 @@ fn open_database(folder: &Path) -> io::Result<Db> {
     std::panic::catch_unwind(open).unwrap_or_else(|_| Err(damaged()))
 }
 
-/// Moves the database's files to a new folder in the archive, and returns its path.
-fn move_database_aside(folder: &Path) -> io::Result<String> {
-    let mut locations = (1..).map(|number| folder.join(format!("damaged-{number}")));
+/// Moves the database's files to a new directory in the archive, and returns its path.
+fn move_database_aside(directory: &Path) -> io::Result<String> {
+    let mut locations = (1..).map(|number| directory.join(format!("damaged-{number}")));
     let aside = locations.find(|location| !location.exists()).expect("numbers do not end");
     fs::create_dir(&aside)?;
-    for name in names_in(folder)?.iter().filter(|name| is_of_database(name)) {
-        fs::rename(folder.join(name), aside.join(name))?;
+    for name in names_in(directory)?.iter().filter(|name| is_of_database(name)) {
+        fs::rename(directory.join(name), aside.join(name))?;
     }
     Ok(shown(&aside))
 }
 
-fn fail(folder: &Path, error: &io::Error) -> Usage {
-    Usage(format!("cannot use the archive in {}: {error}", shown(folder)))
+fn fail(directory: &Path, error: &io::Error) -> Usage {
+    Usage(format!("cannot use the archive in {}: {error}", shown(directory)))
 }
 
 #[cfg(test)]

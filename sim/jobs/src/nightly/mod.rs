@@ -15,9 +15,9 @@ use std::process::Command;
 
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::Json;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::simulate;
 use detsim_campaign::library::Library;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::{Campaign, Conclusion, Context, Usage, binary, bundle, interrupt};
@@ -99,15 +99,15 @@ impl Nights {
 struct Shard {
     /// The night without the sweep's runs.
     night: Night,
-    /// The folder that its commands name.
-    folder: String,
+    /// The directory that its commands name.
+    directory: String,
 }
 
 /// Runs a night, or one shard of it, and writes the reports.
 ///
 /// # Errors
 ///
-/// If the scenarios, the muted failures or the archive cannot be read, or the folder is not
+/// If the scenarios, the muted failures or the archive cannot be read, or the directory is not
 /// empty.
 pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     // The commands in a night's report are for other machines, where detsim has another path.
@@ -145,7 +145,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     }
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
     if shard.is_some() {
-        let part = Shard { night: night.clone(), folder: shown(recorder.folder.path()) };
+        let part = Shard { night: night.clone(), directory: shown(recorder.directory.path()) };
         recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
     }
     let end = End {
@@ -158,24 +158,24 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     Ok(end.conclude(earlier, night, recorder))
 }
 
-/// Whether a folder holds a shard of a night.
-pub(crate) fn is_shard(folder: &Path) -> bool {
-    folder.join(SHARD).is_file()
+/// Whether a directory holds a shard of a night.
+pub(crate) fn is_shard(directory: &Path) -> bool {
+    directory.join(SHARD).is_file()
 }
 
-/// Archives and reports the night whose shards are in `folders`, and whose runs `recorder` has.
+/// Archives and reports the night whose shards are in `directories`, and whose runs `recorder` has.
 ///
 /// # Errors
 ///
 /// If the shards are of different nights, or not of the one that the archive expects.
 pub(crate) fn merge(
     context: &Context,
-    folders: &[PathBuf],
+    directories: &[PathBuf],
     recorder: SweepRecorder,
     options: &ArchiveOptions,
     campaign: &Campaign,
 ) -> Result<Nights, Usage> {
-    let mut night = join(folders, &recorder.folder)?;
+    let mut night = join(directories, &recorder.directory)?;
     let archive = Archive::open(&options.directory, context.monitor)?;
     let mut earlier = archive.nights.clone();
     // A night may be merged again, with a shard that came late. It loses no failure by that.
@@ -203,14 +203,14 @@ pub(crate) fn merge(
     Ok(end.conclude(earlier, night, recorder))
 }
 
-/// One night from what its shards left. Their files have been copied `into` a folder.
-fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
+/// One night from what its shards left. Their files have been copied `into` a directory.
+fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage> {
     let mut joined: Option<Night> = None;
     let mut gaps = Vec::new();
-    for folder in folders {
-        let part = std::fs::read(folder.join(SHARD)).unwrap_or_default();
-        let Ok(Shard { night: mut part, folder: named }) = serde_json::from_slice(&part) else {
-            gaps.push(format!("{} was cut short", shown(folder)));
+    for directory in directories {
+        let part = std::fs::read(directory.join(SHARD)).unwrap_or_default();
+        let Ok(Shard { night: mut part, directory: named }) = serde_json::from_slice(&part) else {
+            gaps.push(format!("{} was cut short", shown(directory)));
             continue;
         };
         for failure in part.failures.values_mut() {
@@ -226,7 +226,7 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
             );
             return Err(Usage(format!(
                 "{} {what}: give all shards the same archive",
-                shown(folder)
+                shown(directory)
             )));
         }
         night.failures.extend(part.failures);
@@ -286,16 +286,16 @@ fn save_bundles(
     with_files: bool,
     night: &mut Night,
 ) {
-    let folder = &recorder.folder;
+    let directory = &recorder.directory;
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
         let Some(stem) = failure.page.as_ref().and_then(|it| it.strip_suffix(".html")) else {
             continue;
         };
         let record =
-            folder.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
+            directory.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
         let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
         let file = format!("{stem}.bundle");
-        let path = folder.path().join(&file);
+        let path = directory.path().join(&file);
         let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
         match bundle::save(&path, &record, &suite.choice, context.registry, has_files) {
             Ok(()) => failure.bundle = Some(file),
@@ -335,7 +335,7 @@ impl End<'_> {
                 .environment_of_test(&failure.test)
                 .is_some_and(Environment::has_custom_build);
             if let Some(bundle) = failure.bundle.as_ref().filter(|_| is_custom) {
-                let bundle = shown(&recorder.folder.path().join(bundle));
+                let bundle = shown(&recorder.directory.path().join(bundle));
                 failure.command = self.context.command(&["replay", &bundle], &[]);
             }
         }
@@ -349,7 +349,7 @@ impl End<'_> {
         if let Some(archive) = &self.archive {
             let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
-            recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
+            recorder.directory.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
         let done = Nights {
             // A shard has seen too few runs to tell what is stale.

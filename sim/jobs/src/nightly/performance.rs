@@ -138,7 +138,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             };
             let file = format!("baseline-{}.json", night.failures.len() + 1);
             recorder.put(&file, Report { subjects: vec![then], ..Report::default() }.json());
-            let path = shown(&recorder.folder.path().join(file));
+            let path = shown(&recorder.directory.path().join(file));
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);
         }

@@ -106,12 +106,12 @@ pub fn keep(
     scenario: &Loaded,
     record: &RunRecord,
 ) -> BTreeMap<String, Failure> {
-    let folder = &recorder.folder;
-    let name = folder.name(record);
-    let plan = shown(&folder.path().join(format!("{name}.plan")));
+    let directory = &recorder.directory;
+    let name = directory.name(record);
+    let plan = shown(&directory.path().join(format!("{name}.plan")));
     let mut summary = sweep::summary(scenario, record);
     summary.command = context.command(&["replay", &plan], &record.world_arguments());
-    folder.note(folder.keep(&name, record, &mut summary));
+    directory.note(directory.keep(&name, record, &mut summary));
     let mut failures = failures_of(&[summary], recorder);
     failures.values_mut().for_each(|failure| failure.runs = 0);
     failures
@@ -133,7 +133,7 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 
 /// The failure of a group of runs, as one of them shows it.
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
-    let folder = &recorder.folder;
+    let directory = &recorder.directory;
     let run = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
     let beside = |ending| Some(format!("{}.{ending}", run.page.as_ref()?.strip_suffix(".html")?));
     let plan = beside("plan").filter(|_| run.scenario == sweep::NAME);
@@ -150,8 +150,8 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
         seed: run.seed,
         needs: run.small.iter().filter(|small| !small.has_untested).map(|it| &*it.needs).collect(),
         page: run.page.clone(),
-        bundle: beside("bundle").filter(|it| folder.path().join(it).is_file()),
-        plan: script.and_then(|file| folder.read(&file)).unwrap_or_default(),
+        bundle: beside("bundle").filter(|it| directory.path().join(it).is_file()),
+        plan: script.and_then(|file| directory.read(&file)).unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),
         expectations,

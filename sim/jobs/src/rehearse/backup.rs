@@ -6,14 +6,14 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_record::Imported;
 use detsim_reports::rehearsal::{Content, Flaw};
 
 use super::file::{self, Integrity};
 
-/// Where the database is, from a data directory and from the folders in it.
+/// Where the database is, from a data directory and from the directories in it.
 const DATABASE: [&str; 3] = ["member/snap/db", "snap/db", "db"];
 
 /// A backup that can be read.
@@ -30,8 +30,8 @@ pub struct Backup {
 
 impl Backup {
     /// Reads a file or a data directory. What would not be the same when the runs read it, a pipe
-    /// or a running member's database, is copied to `folder`.
-    pub fn open(named: &Path, folder: &Folder) -> io::Result<Result<Backup, Flaw>> {
+    /// or a running member's database, is copied to `directory`.
+    pub fn open(named: &Path, directory: &OutputDirectory) -> io::Result<Result<Backup, Flaw>> {
         let mut path = named.to_owned();
         let mut changes = Vec::new();
         if named.is_dir() {
@@ -47,7 +47,7 @@ impl Backup {
         // bbolt holds the lock for as long as its member runs.
         let is_in_use = matches!(opened.try_lock_shared(), Err(TryLockError::WouldBlock));
         if is_in_use || !opened.metadata()?.is_file() {
-            path = folder.path().join("backup.db");
+            path = directory.path().join("backup.db");
             let mut options = OpenOptions::new();
             io::copy(
                 &mut opened,

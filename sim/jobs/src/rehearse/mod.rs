@@ -189,7 +189,8 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     let mut subject = Subject::new(&deployment, options, &conditions);
     let campaign = Campaign::open(context, "rehearse", Gate::of(&context.criteria, None)?)?;
     let open = |path: &PathBuf| {
-        Backup::open(path, &campaign.folder).map_err(|it| Usage(format!("{}: {it}", shown(path))))
+        Backup::open(path, &campaign.directory)
+            .map_err(|it| Usage(format!("{}: {it}", shown(path))))
     };
     let backup = match options.backup.as_ref().map(open).transpose()?.transpose() {
         Ok(backup) => backup,
@@ -401,10 +402,11 @@ fn write_patch(
     after: &Deployment,
     rollout: Option<Rollout>,
 ) -> Patch {
-    let command = before.diff(after).and_then(|(folder, diff)| {
-        let file = shown(&campaign.folder.note(campaign.folder.put(PATCH, diff))?);
-        let folder = Some(shown(&folder)).filter(|it| !it.is_empty()).unwrap_or(".".to_owned());
-        let patch = command::line(["patch", "-p1", "-d", &folder]);
+    let command = before.diff(after).and_then(|(directory, diff)| {
+        let file = shown(&campaign.directory.note(campaign.directory.put(PATCH, diff))?);
+        let directory =
+            Some(shown(&directory)).filter(|it| !it.is_empty()).unwrap_or(".".to_owned());
+        let patch = command::line(["patch", "-p1", "-d", &directory]);
         Some(format!("{patch} < {}", command::line([&*file])))
     });
     let is_partial = before.understood.iter().any(|member| member.is_derived);
@@ -422,7 +424,7 @@ fn enumeration(
         .iter()
         .map(|step| &step.row)
         .find(|row| row.name == Step::Runbook.name() && row.outcome <= Outcome::Warning)?;
-    let scenario = shown(&campaign.folder.path().join(&row.run.as_ref()?.scenario));
+    let scenario = shown(&campaign.directory.path().join(&row.run.as_ref()?.scenario));
     let backup = if subject.runbook.backup_script.is_some() { "second-backup," } else { "" };
     let apps = format!("{backup}restore-{}", subject.deployment.names()[0]);
     let line =
@@ -511,7 +513,7 @@ fn conclude(
         options.files.iter().chain(&options.to).chain(&options.backup).map(|it| shown(it)),
     );
     report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
-    campaign.folder.note(campaign.folder.put("index.html", report.page()));
+    campaign.directory.note(campaign.directory.put("index.html", report.page()));
     let fails_on_warnings = fails_on_warnings(context);
     Rehearsed { report, fails_on_warnings, conclusion: campaign.finish(exit_code) }
 }

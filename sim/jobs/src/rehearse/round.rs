@@ -179,14 +179,15 @@ impl<'a> Round<'a> {
     }
 
     fn run_steps(&mut self, steps: &[Step], choice: &Choice) -> Result<(), Usage> {
-        let folder = &self.stage.campaign.folder;
-        let unwritten = |error| Usage(format!("cannot write to {}: {error}", shown(folder.path())));
+        let directory = &self.stage.campaign.directory;
+        let unwritten =
+            |error| Usage(format!("cannot write to {}: {error}", shown(directory.path())));
         let mut series = Vec::new();
         let mut done = Vec::new();
         for &step in steps {
             let text = header::write(&self.subject.scenario(step), choice.environment());
             let path = shown(
-                &folder
+                &directory
                     .put(&format!("{}{}.scenario", step.name(), self.suffix), &text)
                     .map_err(unwritten)?,
             );
@@ -218,9 +219,9 @@ impl<'a> Round<'a> {
                 &choice.criteria.arguments(),
             ),
         };
-        let folder = &self.stage.campaign.folder;
+        let directory = &self.stage.campaign.directory;
         if !interrupt::is_requested() {
-            folder.note(folder.put_run(&replay.page, &record, &replay.command));
+            directory.note(directory.put_run(&replay.page, &record, &replay.command));
         }
         Run { summary: RunSummary::of(&record), observed: Observed::of(&record), replay }
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::{Context, Usage, evidence, inside};
 use detsim_record::RunRecord;
 
@@ -43,8 +43,8 @@ pub fn explain(
     let written = match file {
         Some(file) => evidence::write_page(file, &record, &command).map(|()| file.to_owned()),
         None => {
-            let folder = Folder::open(context.out.as_deref(), "explain")?;
-            folder.put_run(&format!("{}.html", folder.name(&record)), &record, &command)
+            let directory = OutputDirectory::open(context.out.as_deref(), "explain")?;
+            directory.put_run(&format!("{}.html", directory.name(&record)), &record, &command)
         }
     };
     let name = file.map_or("the report".to_owned(), detsim_campaign::paths::shown);

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use detsim::run::planned_seed;
 use detsim_campaign::bundle;
 use detsim_campaign::demands::Gate;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::{is_bundle, shown};
 use detsim_campaign::progress::Goal;
 use detsim_campaign::worlds::{Choice, LOOP};
@@ -119,9 +119,9 @@ fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(
     if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
         return Ok(());
     }
-    let folder = Folder::open(None, "replay")?;
-    context.monitor.note(&evidence::keep_run(&folder, record, &mut run_summary)?);
-    let location = shown(folder.path());
+    let directory = OutputDirectory::open(None, "replay")?;
+    context.monitor.note(&evidence::keep_run(&directory, record, &mut run_summary)?);
+    let location = shown(directory.path());
     summary::evidence(&run_summary, &location).iter().for_each(|line| context.monitor.note(line));
     Ok(())
 }

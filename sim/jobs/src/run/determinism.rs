@@ -2,9 +2,9 @@
 //! full traces, to show the first event that differs.
 
 use detsim::trace::first_difference;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{Job, Keep};
 use detsim_campaign::library::Loaded;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Context, Usage};
 use detsim_process::Scratch;
@@ -52,9 +52,12 @@ pub fn check_determinism(
     let hashing = choice.hashing_memory();
     // The working directory need not be writable.
     let scratch =
-        Scratch::create().map_err(|error| Usage(format!("no temporary folder: {error}")))?;
-    let campaign =
-        Campaign::new(context.workers(), Folder::open(Some(scratch.as_ref()), "run")?, gate);
+        Scratch::create().map_err(|error| Usage(format!("no temporary directory: {error}")))?;
+    let campaign = Campaign::new(
+        context.workers(),
+        OutputDirectory::open(Some(scratch.as_ref()), "run")?,
+        gate,
+    );
     let mut runs = Vec::new();
     let mut equal = 0;
     let work =

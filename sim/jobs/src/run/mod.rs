@@ -71,7 +71,9 @@ impl Selection {
         let is_planted = |scenario: &mut Loaded| scenario.name.starts_with("planted/");
         let planted = scenarios.extract_if(.., |it| named.is_empty() && is_planted(it)).count();
         if scenarios.is_empty() {
-            return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".into()));
+            return Err(Usage(
+                "the directory `scenarios` has nothing to run: name a scenario".into(),
+            ));
         }
         let demands = Demands::on(&context.criteria, &scenarios, named)?;
         let choice = context.choose_each(&scenarios, false)?;
@@ -143,8 +145,8 @@ fn announcement(
         format!(" for up to {}, at least one seed each", rough_duration(budget))
     });
     let jobs = campaign.workers.threads;
-    let folder = shown(campaign.folder.path());
-    format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {folder}")
+    let directory = shown(campaign.directory.path());
+    format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {directory}")
 }
 
 #[cfg(test)]

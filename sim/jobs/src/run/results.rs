@@ -84,11 +84,11 @@ impl<'a> Collector<'a> {
 
     /// Records a finished run, and returns its verdict.
     pub fn add(&mut self, scenario: &Loaded, record: &RunRecord) -> Verdict {
-        let folder = &self.campaign.folder;
+        let directory = &self.campaign.directory;
         let command = self.context.replay_command(scenario, record, self.choice);
         let mut summary = RunSummary { command: command.clone(), ..RunSummary::of(record) };
         if summary.has_failed() {
-            folder.note(folder.keep(&folder.name(record), record, &mut summary));
+            directory.note(directory.keep(&directory.name(record), record, &mut summary));
             if self.noted.insert((summary.scenario.clone(), summary.failure().to_owned())) {
                 self.context.monitor.note(&failure_line(&summary));
             }
@@ -98,8 +98,8 @@ impl<'a> Collector<'a> {
         let is_first = shown.is_none_or(|shown| seed < shown.seed);
         let violation = is_first.then(|| violation(scenario, record)).flatten();
         if summary.page.is_none() && (violation.is_some() || self.options.is_tour) {
-            let file = format!("{}.html", folder.name(record));
-            summary.page = folder.note(folder.put_run(&file, record, &command)).map(|_| file);
+            let file = format!("{}.html", directory.name(record));
+            summary.page = directory.note(directory.put_run(&file, record, &command)).map(|_| file);
         }
         self.campaign.show_run(record, self.choice, &command);
         if let Some((Diagnosis { signature, sentence, .. }, page)) =
@@ -124,7 +124,7 @@ impl<'a> Collector<'a> {
     /// Shrinks the failures, and writes the reports.
     pub fn conclude(self) -> Runs {
         let Collector { context, options, campaign, choice, mut done, mut catalog, .. } = self;
-        let Campaign { folder, gate, .. } = campaign;
+        let Campaign { directory, gate, .. } = campaign;
         shrink_failures(context, &mut done.runs, campaign, choice, options.shrink);
         // Runs arrived in completion order.
         done.runs
@@ -135,14 +135,18 @@ impl<'a> Collector<'a> {
             sentence: shown.sentence.clone(),
             page: shown.page.clone(),
         }));
-        folder.note(folder.index(&done.runs, &catalog, &done.requested.section(&done.requests())));
+        directory.note(directory.index(
+            &done.runs,
+            &catalog,
+            &done.requested.section(&done.requests()),
+        ));
         let is_interrupted = interrupt::is_requested();
         let json = serde_json::json!({
             "verdict": if is_interrupted { verdict.max(Verdict::Undecided) } else { verdict },
             "interrupted": is_interrupted,
             "tally": Tally::of(&done.runs),
         });
-        folder.note(folder.put(SUMMARY, format!("{json:#}\n")));
+        directory.note(directory.put(SUMMARY, format!("{json:#}\n")));
         Runs { conclusion: campaign.finish(verdict.exit_code()), ..done }
     }
 }

@@ -11,8 +11,8 @@ use detsim::language::value::{Settings, Value, quoted};
 use detsim::run::Registry;
 use detsim::swarm::apps::APPLY;
 use detsim_campaign::Usage;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::library::{Loaded, parse};
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_record::RunRecord;
 
@@ -44,10 +44,11 @@ pub struct Apps {
 
 impl Apps {
     /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
-    pub(super) fn save(&self, folder: &Folder, registry: Registry) -> Option<String> {
-        let saved = folder.put(&format!("{NAME}.scenario"), self.profile(registry).ok()??.text());
+    pub(super) fn save(&self, directory: &OutputDirectory, registry: Registry) -> Option<String> {
+        let saved =
+            directory.put(&format!("{NAME}.scenario"), self.profile(registry).ok()??.text());
         let path = saved.as_deref().ok().map(shown);
-        folder.note(saved);
+        directory.note(saved);
         path
     }
 

@@ -113,9 +113,9 @@ impl Meter {
     }
 }
 
-/// The coverage that a sweep has left in its folder, if any.
-pub(super) fn saved(folder: &Path) -> Option<CodeCoverage> {
-    serde_json::from_slice(&std::fs::read(folder.join(NAME)).ok()?).ok()
+/// The coverage that a sweep has left in its directory, if any.
+pub(super) fn saved(directory: &Path) -> Option<CodeCoverage> {
+    serde_json::from_slice(&std::fs::read(directory.join(NAME)).ok()?).ok()
 }
 
 fn lines_where(code: &Code, is_changed: impl Fn(&Line) -> bool) -> Vec<usize> {

@@ -53,7 +53,7 @@ pub(crate) use self::suite::Suite;
 
 /// The name of all generated scenarios; the seed identifies each.
 pub const NAME: &str = detsim_results::nights::GENERATED;
-/// The sweep's own files. All others in its folder belong to failed runs.
+/// The sweep's own files. All others in its directory belong to failed runs.
 pub(crate) const OWN_FILES: [&str; 6] =
     [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.
@@ -159,7 +159,7 @@ fn save_warnings(
             let task = Task::Given(Job { scenario: &strict, seed: run.seed });
             let (mut swept, record) = sweep_one(context, &task, suite, None, 0);
             let written = recorder.save(context, &mut swept, &record);
-            recorder.folder.note(written);
+            recorder.directory.note(written);
             saved.push(swept.summary);
         }
     }
@@ -190,7 +190,7 @@ pub fn scripts(
 ///
 /// # Errors
 ///
-/// If the shard is empty, the folder cannot be used, or the sweep in it has other options.
+/// If the shard is empty, the directory cannot be used, or the sweep in it has other options.
 pub(crate) fn execute(
     context: &Context,
     options: &Options,
@@ -216,14 +216,14 @@ pub(crate) fn execute(
         SweepRecorder::begin(head, out)?
     };
     let workers = context.workers();
-    let folder = recorder.folder.clone();
-    let location = shown(folder.path());
+    let directory = recorder.directory.clone();
+    let location = shown(directory.path());
     context
         .monitor
         .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
     // With `--resume`, the user grants the budget anew.
     let spent = spent.filter(|_| !options.resume).unwrap_or_default();
-    let campaign = Campaign::new(workers, folder, gate).resumable(key, spent);
+    let campaign = Campaign::new(workers, directory, gate).resumable(key, spent);
     run(context, options, suite, &mut recorder, &campaign);
     recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
     let is_finished = !interrupt::is_requested();
@@ -268,7 +268,7 @@ fn run(
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
     let fixed = fixed.into_iter().filter(left).map(Task::Given);
     let tasks = fixed.chain(in_turns(given.flatten().filter(left), generated));
-    let profile = options.apps.save(&recorder.folder, context.registry);
+    let profile = options.apps.save(&recorder.directory, context.registry);
     let work = |task| {
         let (swept, record) =
             sweep_one(context, &task, suite, profile.as_deref(), options.repeated_per_10k);

@@ -1,11 +1,11 @@
-//! Records a sweep's results in its folder, and writes its reports.
+//! Records a sweep's results in its directory, and writes its reports.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Context, Usage, header, interrupt};
@@ -29,8 +29,8 @@ pub struct SweepRecorder {
     state: StateFile,
     /// What is swept.
     pub head: Head,
-    /// The output folder.
-    pub folder: Arc<Folder>,
+    /// The output directory.
+    pub directory: Arc<OutputDirectory>,
     /// The finished runs.
     pub results: Results,
     /// Missing or unfinished shards of a merge.
@@ -40,29 +40,38 @@ pub struct SweepRecorder {
 }
 
 impl SweepRecorder {
-    /// Begins a sweep in the named folder, or in a new one.
+    /// Begins a sweep in the named directory, or in a new one.
     pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
-        let folder = Folder::open(out, "sweep")?;
-        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Results::default()))
+        let directory = OutputDirectory::open(out, "sweep")?;
+        Ok(SweepRecorder::new(
+            StateFile::begin(&directory, &head)?,
+            head,
+            directory,
+            Results::default(),
+        ))
     }
 
-    /// Continues the sweep in the named folder, or the newest.
+    /// Continues the sweep in the named directory, or the newest.
     pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
-        let folder = Folder::resume(out, "sweep")?;
-        let (state, mut results) = StateFile::resume(folder.path(), &head)?;
-        results.code = code::saved(folder.path());
-        Ok(SweepRecorder::new(state, head, folder, results))
+        let directory = OutputDirectory::resume(out, "sweep")?;
+        let (state, mut results) = StateFile::resume(directory.path(), &head)?;
+        results.code = code::saved(directory.path());
+        Ok(SweepRecorder::new(state, head, directory, results))
     }
 
-    /// Merges compatible sweeps into `folder`, counting each run once.
+    /// Merges compatible sweeps into `directory`, counting each run once.
     ///
     /// # Errors
     ///
-    /// If a folder holds no sweep, or the sweeps have different options.
-    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
-        let (state, head, results, gaps) = StateFile::merge(folders, &folder)?;
-        let mut merged = SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) };
-        folders.iter().for_each(|folder| merged.add_code(code::saved(folder)));
+    /// If a directory holds no sweep, or the sweeps have different options.
+    pub fn merged(
+        directories: &[PathBuf],
+        directory: OutputDirectory,
+    ) -> Result<SweepRecorder, Usage> {
+        let (state, head, results, gaps) = StateFile::merge(directories, &directory)?;
+        let mut merged =
+            SweepRecorder { gaps, ..SweepRecorder::new(state, head, directory, results) };
+        directories.iter().for_each(|directory| merged.add_code(code::saved(directory)));
         Ok(merged)
     }
 
@@ -71,9 +80,14 @@ impl SweepRecorder {
         code.into_iter().for_each(|it| self.results.code.get_or_insert_default().add(it));
     }
 
-    fn new(state: StateFile, head: Head, folder: Folder, results: Results) -> SweepRecorder {
-        let folder = Arc::new(folder);
-        SweepRecorder { state, head, folder, results, gaps: Vec::new(), saved: BTreeMap::new() }
+    fn new(
+        state: StateFile,
+        head: Head,
+        directory: OutputDirectory,
+        results: Results,
+    ) -> SweepRecorder {
+        let directory = Arc::new(directory);
+        SweepRecorder { state, head, directory, results, gaps: Vec::new(), saved: BTreeMap::new() }
     }
 
     /// All that the runs could reach in their world.
@@ -86,7 +100,7 @@ impl SweepRecorder {
 
     /// Writes a file of the report.
     pub fn put(&self, name: &str, contents: String) {
-        self.folder.note(self.folder.put(name, contents));
+        self.directory.note(self.directory.put(name, contents));
     }
 
     /// Records a finished run, with its record if it failed. Returns its replay command.
@@ -98,10 +112,10 @@ impl SweepRecorder {
     ) -> &str {
         if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
             let saved = self.save(context, &mut swept, record);
-            self.folder.note(saved);
+            self.directory.note(saved);
         }
         let logged = self.state.add(&swept);
-        self.folder.note(logged);
+        self.directory.note(logged);
         self.results.add(swept);
         self.results.runs.last().map_or("", |run| &run.command)
     }
@@ -134,16 +148,16 @@ impl SweepRecorder {
             return Ok(());
         }
         (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
-        let name = self.folder.name(record);
+        let name = self.directory.name(record);
         if is_generated {
             let script = header::of_run(&swept.script, record);
-            let file = self.folder.put(&format!("{name}.scenario"), script)?;
+            let file = self.directory.put(&format!("{name}.scenario"), script)?;
             if needs_file {
                 run.command =
                     context.command(&["replay", &shown(&file)], &record.world_arguments());
             }
         }
-        if is_dropped { Ok(()) } else { self.folder.keep(&name, record, run) }
+        if is_dropped { Ok(()) } else { self.directory.keep(&name, record, run) }
     }
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
@@ -159,15 +173,15 @@ impl SweepRecorder {
                 again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
             }
         });
-        self.folder.note_other(read);
+        self.directory.note_other(read);
         let logged = again.iter().try_for_each(|run| self.state.add(run));
-        self.folder.note(logged);
+        self.directory.note(logged);
     }
 
     /// Marks the sweep as complete.
     pub(super) fn finish(&mut self) {
         let logged = self.state.finish();
-        self.folder.note(logged);
+        self.directory.note(logged);
     }
 
     /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use detsim::disk::digest;
 use detsim::run::planned_seed;
 use detsim_campaign::demands::Demands;
-use detsim_campaign::folder::Folder;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::library::cluster::CAVEAT;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Suite;
 
-/// The file's name in the sweep's folder.
+/// The file's name in the sweep's directory.
 pub const NAME: &str = "sweep.jsonl";
 /// The file format version.
 const FORMAT: u32 = 2;
@@ -173,10 +173,10 @@ pub struct StateFile {
 
 impl StateFile {
     /// Creates a new state file.
-    pub(crate) fn begin(folder: &Folder, head: &Head) -> Result<StateFile, Usage> {
-        let path = folder.path().join(NAME);
+    pub(crate) fn begin(directory: &OutputDirectory, head: &Head) -> Result<StateFile, Usage> {
+        let path = directory.path().join(NAME);
         let begin = || {
-            folder.put(NAME, line(head)?)?;
+            directory.put(NAME, line(head)?)?;
             OpenOptions::new().append(true).open(&path)
         };
         let file = begin().map_err(|error: io::Error| broken(&path, &error))?;
@@ -184,8 +184,8 @@ impl StateFile {
     }
 
     /// Reopens a compatible sweep's file and returns its finished seeds.
-    pub(crate) fn resume(folder: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
-        let path = folder.join(NAME);
+    pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
+        let path = directory.join(NAME);
         let mut done = Distinct::default();
         let Done { head: then, lines, .. } = read(&path, |run| done.add(run))
             .map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
@@ -207,25 +207,26 @@ impl StateFile {
     /// Creates a state file from several compatible sweeps. Also returns their results, and
     /// descriptions of missing or unfinished shards.
     pub(crate) fn merge(
-        folders: &[PathBuf],
-        into: &Folder,
+        directories: &[PathBuf],
+        into: &OutputDirectory,
     ) -> Result<(StateFile, Head, Results, Vec<String>), Usage> {
         let mut parts = Vec::new();
         let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
         let mut runs = Distinct::default();
         let mut logs = Vec::new();
-        for folder in folders {
-            let path = folder.join(NAME);
+        for directory in directories {
+            let path = directory.join(NAME);
             if !path.is_file() {
-                let what = format!("{} is not a sweep folder: it has no {NAME}", shown(folder));
+                let what =
+                    format!("{} is not a sweep directory: it has no {NAME}", shown(directory));
                 return Err(Usage(what));
             }
             let done = read(&path, |run| runs.add(run))?;
             parts.push(done.head.shard);
             // A night has more to do after its sweep.
-            let is_finished = done.is_finished && !folder.join(Campaign::UNFINISHED).exists();
-            gaps.extend((!is_finished).then(|| format!("{} was cut short", shown(folder))));
+            let is_finished = done.is_finished && !directory.join(Campaign::UNFINISHED).exists();
+            gaps.extend((!is_finished).then(|| format!("{} was cut short", shown(directory))));
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);
@@ -347,24 +348,24 @@ mod tests {
         Head::new("60s".to_owned(), "0%".to_owned(), Shard::ALL)
     }
 
-    /// A temporary folder for one test.
-    fn folder(name: &str) -> PathBuf {
+    /// A temporary directory for one test.
+    fn directory(name: &str) -> PathBuf {
         let process = std::process::id();
-        let folder = std::env::temp_dir().join(format!("detsim-sweep-{process}-{name}"));
-        let _ = std::fs::remove_dir_all(&folder);
-        folder
+        let directory = std::env::temp_dir().join(format!("detsim-sweep-{process}-{name}"));
+        let _ = std::fs::remove_dir_all(&directory);
+        directory
     }
 
-    fn begin(folder: &Path) -> StateFile {
-        let folder = Folder::open(Some(folder), "sweep").unwrap();
-        StateFile::begin(&folder, &head()).unwrap()
+    fn begin(directory: &Path) -> StateFile {
+        let directory = OutputDirectory::open(Some(directory), "sweep").unwrap();
+        StateFile::begin(&directory, &head()).unwrap()
     }
 
     #[test]
     #[ignore = "a sweep: .ci/full sweep-tests"]
     fn a_sweep_resumes_after_its_last_complete_line() {
-        let folder = folder("torn");
-        let mut state = begin(&folder);
+        let directory = directory("torn");
+        let mut state = begin(&directory);
         let done = [swept(1), swept(2)];
         for swept in &done {
             state.add(swept).unwrap();
@@ -374,55 +375,55 @@ mod tests {
         let mut torn = whole.clone();
         torn.extend_from_slice(b"{\"seed\":3,\"scen");
         std::fs::write(&path, torn).unwrap();
-        let (mut state, found) = StateFile::resume(&folder, &head()).unwrap();
+        let (mut state, found) = StateFile::resume(&directory, &head()).unwrap();
         assert_eq!(found, Results::from_iter(done));
         assert_eq!(std::fs::read(&path).unwrap(), whole);
         let third = swept(3);
         state.add(&third).unwrap();
-        let (_, found) = StateFile::resume(&folder, &head()).unwrap();
+        let (_, found) = StateFile::resume(&directory, &head()).unwrap();
         assert_eq!(found.runs.last(), Some(&third.summary));
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
     #[ignore = "a sweep: .ci/full sweep-tests"]
     fn shards_are_merged_and_each_seed_counts_once() {
-        let one = folder("one");
-        let other = folder("other");
-        let all = folder("all");
+        let one = directory("one");
+        let other = directory("other");
+        let all = directory("all");
         let done = [swept(1), swept(2), swept(3)];
-        for (folder, part) in [(&one, &done[1..]), (&other, &done[..2])] {
-            let mut state = begin(folder);
+        for (directory, part) in [(&one, &done[1..]), (&other, &done[..2])] {
+            let mut state = begin(directory);
             part.iter().for_each(|swept| state.add(swept).unwrap());
             state.finish().unwrap();
         }
-        let into = Folder::open(Some(&all), "sweep").unwrap();
+        let into = OutputDirectory::open(Some(&all), "sweep").unwrap();
         let (_, _, merged, missing) =
             StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
         assert_eq!((&merged, missing), (&Results::from_iter(done), Vec::new()));
         assert_eq!(StateFile::resume(&all, &head()).unwrap().1, merged);
-        let strange = folder("strange");
+        let strange = directory("strange");
         let head = Head { faults: "1s".to_owned(), ..head() };
-        StateFile::begin(&Folder::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
+        StateFile::begin(&OutputDirectory::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
         let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).unwrap_err().0;
         assert!(refusal.ends_with("it was started with --faults 1s, not 60s"), "{refusal}");
-        for folder in [one, other, all, strange] {
-            std::fs::remove_dir_all(&folder).unwrap();
+        for directory in [one, other, all, strange] {
+            std::fs::remove_dir_all(&directory).unwrap();
         }
     }
 
     #[test]
     fn a_resumed_sweep_is_unfinished_and_its_later_lines_win() {
-        let folder = folder("later");
-        let mut state = begin(&folder);
+        let directory = directory("later");
+        let mut state = begin(&directory);
         let mut run = swept(1);
         state.add(&run).and_then(|()| state.finish()).unwrap();
         assert!(read(&state.path, drop).unwrap().is_finished);
         run.summary.explanation = "later".to_owned();
-        StateFile::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
+        StateFile::resume(&directory, &head()).unwrap().0.add(&run).unwrap();
         assert!(!read(&state.path, drop).unwrap().is_finished);
-        assert_eq!(StateFile::resume(&folder, &head()).unwrap().1, Results::from_iter([run]));
-        std::fs::remove_dir_all(&folder).unwrap();
+        assert_eq!(StateFile::resume(&directory, &head()).unwrap().1, Results::from_iter([run]));
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
@@ -438,14 +439,14 @@ mod tests {
 
     #[test]
     fn another_build_or_other_options_are_refused() {
-        let folder = folder("refused");
-        let refusal = |head: &Head| StateFile::resume(&folder, head).unwrap_err().0;
+        let directory = directory("refused");
+        let refusal = |head: &Head| StateFile::resume(&directory, head).unwrap_err().0;
         assert!(refusal(&head()).contains("sweep.jsonl"));
-        begin(&folder);
+        begin(&directory);
         let other = Head { binary: "0".to_owned(), ..head() };
         assert!(refusal(&other).ends_with("it was started by another build of this program"));
         let other = Head { faults: "10s".to_owned(), ..head() };
         assert!(refusal(&other).ends_with("it was started with --faults 60s, not 10s"));
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -22,7 +22,7 @@ fn short() -> Options {
     Options { faults: Some(Duration::from_secs(1)), ..Options::default() }
 }
 
-fn folder(name: &str) -> PathBuf {
+fn directory(name: &str) -> PathBuf {
     let process = std::process::id();
     std::env::temp_dir().join(format!("detsim-sweep-command-{process}-{name}"))
 }
@@ -69,8 +69,8 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
         });
         lines.collect::<Vec<SeedResult>>()
     };
-    let parts = folder("parts");
-    let whole = folder("whole");
+    let parts = directory("parts");
+    let whole = directory("whole");
     let first = sweep_into(&parts, 2, &short()).unwrap();
     let kept = lines(&parts);
     let both = sweep_into(&parts, 4, &resuming).unwrap();
@@ -88,8 +88,8 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
     let refused =
         sweep_into(&parts, 4, &Options { repeated_per_10k: 100, ..resuming }).unwrap_err();
     assert!(refused.ends_with("--check-determinism 0%, not 1%"), "{refused}");
-    for folder in [parts, whole] {
-        std::fs::remove_dir_all(folder).unwrap();
+    for directory in [parts, whole] {
+        std::fs::remove_dir_all(directory).unwrap();
     }
 }
 

@@ -172,7 +172,7 @@ syntax! {
     Statement::Import { backup, file } = ["backup" {backup: IMPORTED} {file: Set("file", TEXT)}],
         needs [Imports];
 
-    "copy /var/backups from=n1 to n2 n3" or "scp": "copies a file or folder to other hosts' disks"
+    "copy /var/backups from=n1 to n2 n3" or "scp": "copies a file or directory to other hosts"
     Statement::Copy { path, from: CopySource::Host(host), to } =
         ["copy" {path: PATH} {host: Set("from", ONE)} "to" {to: TARGETS}],
         needs [Sidecars];

@@ -70,8 +70,8 @@ pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a Pr
     history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
-/// A message's plain words, tests and source files. Other names, numbers and folders differ between
-/// runs, builds or machines.
+/// A message's plain words, tests and source files. Other names, numbers and directories differ
+/// between runs, builds or machines.
 fn shape(message: &str) -> String {
     let words = message
         .split(|character: char| character.is_whitespace() || ",:;()[]\"".contains(character));

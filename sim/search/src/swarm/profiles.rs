@@ -148,7 +148,7 @@ pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
     };
     let all: Result<Vec<_>, _> = FILES.iter().filter(|it| is_wanted(it.1)).map(read).collect();
     let mut all = all.unwrap_or_else(|errors| panic!("invalid built-in profile: {}", errors[0]));
-    // The order of folders would put procedures of one kind into consecutive seeds.
+    // The order of directories would put procedures of one kind into consecutive seeds.
     all.sort_by_key(|profile| digest(profile.name.as_bytes()));
     all
 }

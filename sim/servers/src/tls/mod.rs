@@ -27,9 +27,9 @@ const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
 
 /// The flags with which a member requires certificates on both ports, if it finds [`Tls::files`] in
-/// this folder.
-pub fn flags(folder: &std::path::Path) -> [(&'static str, String); 8] {
-    let file = |name| folder.join(name).display().to_string();
+/// this directory.
+pub fn flags(directory: &std::path::Path) -> [(&'static str, String); 8] {
+    let file = |name| directory.join(name).display().to_string();
     [
         ("trusted-ca-file", file(AUTHORITY)),
         ("cert-file", file(CERTIFICATE)),

@@ -189,10 +189,10 @@ impl<S: Simulator> Test<S> {
         let seed = record.seed;
         let filter = self.name.as_deref().unwrap_or_default();
         let command = format!("{SEED}={seed} cargo test {filter}").trim_end().to_owned();
-        let folder = std::path::absolute(PAGES).unwrap_or_else(|_| PathBuf::from(PAGES));
+        let directory = std::path::absolute(PAGES).unwrap_or_else(|_| PathBuf::from(PAGES));
         let stem = self.name().replace("::", "-").replace('/', "-");
-        let file = folder.join(format!("{stem}-{}-{seed}.html", S::NAME));
-        let written = std::fs::create_dir_all(&folder)
+        let file = directory.join(format!("{stem}-{}-{seed}.html", S::NAME));
+        let written = std::fs::create_dir_all(&directory)
             .and_then(|()| std::fs::write(&file, page::page_with(&record, &command)));
         let page = match written {
             Ok(()) => file.display().to_string(),

@@ -73,13 +73,13 @@ pub struct Program {
 }
 
 impl Program {
-    /// The same, for a world that keeps its certificates in this folder.
+    /// The same, for a world that keeps its certificates in this directory.
     #[must_use]
-    pub fn with_certificates(&self, folder: &str) -> Program {
+    pub fn with_certificates(&self, directory: &str) -> Program {
         let mut program = self.clone();
         let values = program.environment.iter_mut().map(|(_, value)| value);
         let all = program.arguments.iter_mut().chain(values);
-        all.for_each(|text| *text = text.replace(CERTIFICATES, folder));
+        all.for_each(|text| *text = text.replace(CERTIFICATES, directory));
         program
     }
 }

@@ -45,9 +45,9 @@ pub trait Sidecars {
     fn data_directory(&self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory>;
     /// What is in a saved snapshot, unless it is damaged or was imported.
     fn saved_database(&self, snapshot: &str) -> Option<Database>;
-    /// The path and the text of a file on a host's disk, or of each file in a folder.
+    /// The path and the text of a file on a host's disk, or of each file in a directory.
     fn read_files(&self, path: &str, host: MemberIndex) -> Vec<(String, String)>;
-    /// Begins to copy a file or a folder. Returns when it is durable, or why it fails.
+    /// Begins to copy a file or a directory. Returns when it is durable, or why it fails.
     fn copy(&mut self, path: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String>;
     /// The same for a text.
     fn write_file(&mut self, path: &str, text: &str, to: MemberIndex) -> Result<Time, String>;

@@ -87,13 +87,13 @@ pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
     }
 }
 
-/// Creates the folders of the log files in flags whose paths were moved. A server expects them.
-pub fn create_log_folders(flags: &Flags) -> Result<(), WorldError> {
+/// Creates the directories of the log files in flags whose paths were moved. A server expects them.
+pub fn create_log_directories(flags: &Flags) -> Result<(), WorldError> {
     let outputs = flags.iter().filter(|(name, _)| name == LOG_OUTPUTS);
     let files = outputs.flat_map(|(_, value)| value.split(',')).map(Path::new);
-    files.filter(|file| file.is_absolute()).filter_map(Path::parent).try_for_each(|folder| {
-        std::fs::create_dir_all(folder)
-            .map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))
+    files.filter(|file| file.is_absolute()).filter_map(Path::parent).try_for_each(|directory| {
+        std::fs::create_dir_all(directory)
+            .map_err(|error| WorldError::Harness(format!("{}: {error}", directory.display())))
     })
 }
 

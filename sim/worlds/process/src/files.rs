@@ -15,21 +15,21 @@ use rustix::io::Errno;
 /// The unit in which files are copied, and zeros are left out.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A new folder in the temporary directory. It is removed on drop, with all that is in it.
+/// A new directory in the temporary directory. It is removed on drop, with all that is in it.
 #[derive(Debug)]
 pub struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Creates a folder. It never takes over one that exists.
+    /// Creates a directory. It never takes over one that exists.
     ///
     /// # Errors
     ///
     /// If the temporary directory cannot be written.
     pub fn create() -> io::Result<Scratch> {
-        static FOLDERS: AtomicU32 = AtomicU32::new(0);
+        static DIRECTORIES: AtomicU32 = AtomicU32::new(0);
         let parent = std::path::absolute(std::env::temp_dir())?;
         loop {
-            let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
+            let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
             let path = parent.join(format!("detsim-{}-{number}", std::process::id()));
             match fs::create_dir(&path) {
                 Ok(()) => return Ok(Scratch(path)),
@@ -58,17 +58,17 @@ impl Drop for Scratch {
     }
 }
 
-/// A symbolic link below a folder, from which a running member may be removing entries.
-pub(crate) fn find_link(folder: &Path) -> Option<PathBuf> {
-    fs::read_dir(folder).ok()?.flatten().find_map(|entry| match entry.file_type().ok()? {
+/// A symbolic link below a directory, from which a running member may be removing entries.
+pub(crate) fn find_link(directory: &Path) -> Option<PathBuf> {
+    fs::read_dir(directory).ok()?.flatten().find_map(|entry| match entry.file_type().ok()? {
         kind if kind.is_dir() => find_link(&entry.path()),
         kind => kind.is_symlink().then(|| entry.path()),
     })
 }
 
 /// Removes a directory's content, if the directory exists.
-pub(crate) fn empty(folder: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(folder) {
+pub(crate) fn empty(directory: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
@@ -83,13 +83,13 @@ pub(crate) fn empty(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a folder with the folders and regular files below it, which keep their permissions.
-/// Zeros become holes.
+/// Copies a directory with the directories and regular files below it, which keep their
+/// permissions. Zeros become holes.
 ///
 /// # Errors
 ///
 /// If a file cannot be read or written.
-pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+pub fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;
     for entry in fs::read_dir(from)? {
@@ -97,7 +97,7 @@ pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
         let kind = entry.file_type()?;
         let target = to.join(entry.file_name());
         if kind.is_dir() {
-            copy_folder(&entry.path(), &target)?;
+            copy_directory(&entry.path(), &target)?;
         } else if kind.is_file() {
             copy_sparsely(&File::open(entry.path())?, &File::create(target)?)?;
         }
@@ -142,7 +142,7 @@ mod tests {
         (bytes[0], bytes[3_000_001]) = (1, 2);
         fs::create_dir_all(scratch.join("from/wal")).unwrap();
         fs::write(scratch.join("from/wal/0.wal"), &bytes).unwrap();
-        copy_folder(&scratch.join("from"), &scratch.join("to")).unwrap();
+        copy_directory(&scratch.join("from"), &scratch.join("to")).unwrap();
         let copy = scratch.join("to/wal/0.wal");
         assert!(fs::read(&copy).unwrap() == bytes);
         assert!(fs::metadata(&copy).unwrap().blocks() * 512 < 1 << 20);

@@ -19,7 +19,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };
 
-use super::files::{copy_folder, empty, find_link};
+use super::files::{copy_directory, empty, find_link};
 use super::hardware::Hardware;
 use super::small_disk::SmallDisk;
 
@@ -112,9 +112,9 @@ impl Host {
     /// Copies the member's own file system to the machine's disk, so that its files persist.
     pub fn keep_disk(&mut self) -> std::io::Result<()> {
         let Some(disk) = self.small_disk.take() else { return Ok(()) };
-        let folder = self.directory.join("disk");
-        std::fs::remove_file(&folder)?;
-        copy_folder(&disk.path(), &folder)
+        let directory = self.directory.join("disk");
+        std::fs::remove_file(&directory)?;
+        copy_directory(&disk.path(), &directory)
     }
 
     /// Where a path is on the member's disk, which neither `/` nor `..` leaves.
@@ -135,7 +135,7 @@ impl Host {
         if aside.exists() {
             std::fs::remove_dir_all(&aside)?;
         }
-        copy_folder(&self.directory.join("disk"), &aside)
+        copy_directory(&self.directory.join("disk"), &aside)
     }
 
     /// Restores the copy saved by `remember`.
@@ -146,7 +146,7 @@ impl Host {
             return Ok(());
         }
         self.set_disk_aside("rollback")?;
-        copy_folder(&aside, &disk)?;
+        copy_directory(&aside, &disk)?;
         std::fs::remove_dir_all(&aside)
     }
 
@@ -156,7 +156,7 @@ impl Host {
             return Err(std::io::Error::other("a running process has the disk open"));
         }
         self.set_disk_aside("copy")?;
-        copy_folder(&other.directory.join("disk"), &self.directory.join("disk"))
+        copy_directory(&other.directory.join("disk"), &self.directory.join("disk"))
     }
 
     /// Empties the disk, and keeps what it held before this `event` beside it.
@@ -165,7 +165,7 @@ impl Host {
         if std::fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
             self.former_disks += 1;
             let name = format!("disk-{}-before-{event}", self.former_disks);
-            copy_folder(&disk, &self.directory.join(name))?;
+            copy_directory(&disk, &self.directory.join(name))?;
         }
         empty(&disk)
     }
@@ -425,8 +425,8 @@ mod tests {
 
     #[test]
     fn a_removal_counts_from_the_end_of_its_line_until_the_next_start() {
-        let folder = crate::files::Scratch::create().unwrap();
-        let mut host = Host::new(folder.join("n1"), None).unwrap();
+        let directory = crate::files::Scratch::create().unwrap();
+        let mut host = Host::new(directory.join("n1"), None).unwrap();
         let mut log = host.begin_incarnation(Instant::now()).unwrap();
         log.write_all(b"started\n{\"msg\":\"removed member\",").unwrap();
         assert!(!host.is_removed());

@@ -53,7 +53,7 @@ use detsim_world::{
 use self::address::{Addresses, MEMBERS_MAX};
 use self::apps::{App, Connections};
 use self::clients::{ClientHost, Endpoint};
-pub use self::files::{Scratch, copy_folder};
+pub use self::files::{Scratch, copy_directory};
 use self::hardware::Hardware;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
@@ -64,7 +64,7 @@ const NAME: &str = "process";
 /// How often to poll for exited processes.
 const REAP_EVERY: Duration = Duration::from_millis(5);
 
-/// The folder of the certificates, beside those of the members.
+/// The directory of the certificates, beside those of the members.
 const CERTIFICATES: &str = ".tls";
 
 /// What the process world can do, if the machine and the servers allow it.
@@ -261,11 +261,13 @@ impl ProcessWorld {
     ///
     /// If the certificates cannot be written.
     pub fn use_tls(&mut self, tls: &'static Tls) -> Result<(), WorldError> {
-        let folder = self.directory.join(CERTIFICATES);
-        let write = |(name, content): &(&str, String)| std::fs::write(folder.join(name), content);
-        let written =
-            std::fs::create_dir_all(&folder).and_then(|()| tls.files().iter().try_for_each(write));
-        written.map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))?;
+        let directory = self.directory.join(CERTIFICATES);
+        let write =
+            |(name, content): &(&str, String)| std::fs::write(directory.join(name), content);
+        let written = std::fs::create_dir_all(&directory)
+            .and_then(|()| tls.files().iter().try_for_each(write));
+        written
+            .map_err(|error| WorldError::Harness(format!("{}: {error}", directory.display())))?;
         self.sockets.tls = Some(tls);
         self.capabilities.deny(Capability::Http, NO_HTTP);
         self.addresses.scheme = "https";
@@ -402,8 +404,8 @@ impl World for ProcessWorld {
         let urls: Vec<String> = members.map(|(index, _)| self.client_url(index)).collect();
         let mut endpoints = format!("endpoints {}", urls.join(","));
         if self.sockets.tls.is_some() {
-            let folder = self.directory.join(CERTIFICATES);
-            endpoints += &format!(" with the certificates in {}", folder.display());
+            let directory = self.directory.join(CERTIFICATES);
+            endpoints += &format!(" with the certificates in {}", directory.display());
         }
         if endpoints != self.announced {
             announce(event.at, &endpoints);
@@ -494,7 +496,7 @@ impl Hosts for ProcessWorld {
         if launch.wipe {
             started.host.wipe()?;
         }
-        confine::create_log_folders(&flags)?;
+        confine::create_log_directories(&flags)?;
         started.host.start(&program, &arguments, confine::variables(launch)?)?;
         evidence::add_once(&mut started.servers, &version);
         started.log = log.unwrap_or_else(|| data.join("member/wal"));

@@ -15,7 +15,8 @@ use detsim_servers::sha256;
 use detsim_world::{Program, WorldError};
 use serde::{Deserialize, Serialize};
 
-/// The variable that names a folder in which guests find the system's folders, instead of `/`.
+/// The variable that names a directory in which guests find the system's directories, instead of
+/// `/`.
 const SYSROOT: &str = "DETSIM_SYSROOT";
 const IN_SYSROOT: [&str; 6] = ["/bin", "/etc", "/lib", "/lib64", "/sbin", "/usr"];
 
@@ -45,9 +46,9 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    /// Finds these inputs and no others. Their contents are in `folder`, named by their SHA-256.
-    pub fn only(inputs: BTreeMap<String, Input>, folder: PathBuf) -> Inputs {
-        Inputs { only: Some((inputs, folder)), ..Inputs::default() }
+    /// Finds these inputs and no others. Their contents are in `directory`, named by their SHA-256.
+    pub fn only(inputs: BTreeMap<String, Input>, directory: PathBuf) -> Inputs {
+        Inputs { only: Some((inputs, directory)), ..Inputs::default() }
     }
 
     /// Finds the same inputs, and has not found any yet.
@@ -106,8 +107,8 @@ impl Inputs {
     /// Where a file's content is, and its SHA-256. `None` if it cannot be read.
     pub fn open(&self, name: &str) -> Option<(PathBuf, String)> {
         let known = self.look_up(name)?.sha256;
-        if let Some((_, folder)) = &self.only {
-            return known.map(|sum| (folder.join(&sum), sum));
+        if let Some((_, directory)) = &self.only {
+            return known.map(|sum| (directory.join(&sum), sum));
         }
         let sum = known.or_else(|| std::fs::File::open(real(name)).and_then(sha256).ok())?;
         Some((real(name), self.lock().get_mut(name)?.sha256.insert(sum).clone()))

@@ -103,7 +103,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// If the file cannot be written, or it or its folder cannot be synced.
+    /// If the file cannot be written, or it or its directory cannot be synced.
     pub fn write_snapshot(
         &mut self,
         mark: &SnapshotMark,
@@ -132,7 +132,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// If the folder cannot be listed, or a file cannot be removed.
+    /// If the directory cannot be listed, or a file cannot be removed.
     pub fn purge(&mut self) -> Result<(), Failure> {
         if self.defect.is(Defect::FilesKept) {
             return Ok(());

@@ -190,7 +190,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// If the folder cannot be listed, or a file cannot be removed.
+    /// If the directory cannot be listed, or a file cannot be removed.
     pub fn release(&mut self, index: u64) -> Result<(), Failure> {
         self.received.retain(|open, _| *open >= index);
         files::remove_orphans(&*self.disk, &self.layout.snap_dir, index, &mut self.lines)
@@ -202,7 +202,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// If the folder cannot be listed, or a file cannot be removed.
+    /// If the directory cannot be listed, or a file cannot be removed.
     pub fn purge(&mut self) -> Result<(), Failure> {
         if self.defect.is(Defect::FilesKept) {
             return Ok(());

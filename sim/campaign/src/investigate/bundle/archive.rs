@@ -1,7 +1,7 @@
 //! The file format of a bundle: a tar archive, compressed with gzip.
 //!
 //! It holds `manifest.json`, `run.plan`, `run.json` (the record), and each carried file in the
-//! folder `files`, named by its SHA-256. No other name in a bundle is ever used as a path.
+//! directory `files`, named by its SHA-256. No other name in a bundle is ever used as a path.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -17,9 +17,9 @@ use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
-use crate::folder::{self, Folder};
 use crate::job::run_in;
 use crate::library::{Loaded, load};
+use crate::output_directory::{self, OutputDirectory};
 use crate::paths::shown;
 use crate::worlds::Choice;
 use crate::{Context, Named, Usage, header, interrupt};
@@ -74,7 +74,10 @@ pub fn save(
         manifest.inputs.push(Entry { name, input });
     }
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
-    archive.to_bytes().and_then(|it| folder::write(file, it)).map_err(|error| failed(file, error))
+    archive
+        .to_bytes()
+        .and_then(|it| output_directory::write(file, it))
+        .map_err(|error| failed(file, error))
 }
 
 /// A bundle that has been read. Nothing of it has been written or started.
@@ -87,7 +90,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// The name of the plan in the folder of [`Bundle::unpack`].
+    /// The name of the plan in the directory of [`Bundle::unpack`].
     pub const PLAN: &str = PLAN;
 
     /// Reads a file.
@@ -130,20 +133,20 @@ impl Bundle {
         servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
     }
 
-    /// Writes its files into a folder, and returns its run. This executes its servers, so the user
-    /// must have agreed to its [`Bundle::programs`].
+    /// Writes its files into a directory, and returns its run. This executes its servers, so the
+    /// user must have agreed to its [`Bundle::programs`].
     ///
     /// # Errors
     ///
     /// If a file cannot be written, or its servers cannot be found.
-    pub fn unpack(&self, folder: &Folder, context: &Context) -> Result<Named, Usage> {
+    pub fn unpack(&self, directory: &OutputDirectory, context: &Context) -> Result<Named, Usage> {
         let archive = &self.archive;
-        let unwritable = |error| failed(folder.path(), error);
-        folder.put(RECORD, &archive.record).map_err(unwritable)?;
-        folder.put(PLAN, &archive.plan).map_err(unwritable)?;
+        let unwritable = |error| failed(directory.path(), error);
+        directory.put(RECORD, &archive.record).map_err(unwritable)?;
+        directory.put(PLAN, &archive.plan).map_err(unwritable)?;
         let mut loaded = self.plan.clone();
         let choice = if archive.manifest.carries_files {
-            with_carried_files(archive, &self.servers, folder, &mut loaded, context)?
+            with_carried_files(archive, &self.servers, directory, &mut loaded, context)?
         } else {
             with_local_files(&archive.manifest, &loaded, context)?
         };
@@ -170,17 +173,17 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     })
 }
 
-/// Writes the carried files into `folder`, and chooses a world that reads no others.
+/// Writes the carried files into `directory`, and chooses a world that reads no others.
 fn with_carried_files(
     Archive { manifest, files, .. }: &Archive,
     servers: &[ServerBinary],
-    folder: &Folder,
+    directory: &OutputDirectory,
     plan: &mut Loaded,
     context: &Context,
 ) -> Result<Choice, Usage> {
     let put = |name: &Path, sum: &String| {
-        let path = folder.path().join(name);
-        let written = folder::write(&path, &files[sum])
+        let path = directory.path().join(name);
+        let written = output_directory::write(&path, &files[sum])
             .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)));
         written.map_err(|error| failed(&path, error)).map(|()| path)
     };
@@ -204,7 +207,7 @@ fn with_carried_files(
         put(&Path::new("files").join(sum), sum)?;
     }
     let inputs = manifest.inputs.iter().map(|it| (it.name.clone(), it.input.clone())).collect();
-    choice.inputs = Arc::new(Inputs::only(inputs, folder.path().join("files")));
+    choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join("files")));
     for name in imports(plan) {
         let path = choice.inputs.open(name).map(|(path, _)| path);
         *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain {name}")))?);

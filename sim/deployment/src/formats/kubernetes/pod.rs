@@ -196,8 +196,9 @@ impl Pod<'_> {
         let key = "readOnlyRootFilesystem";
         let root =
             (self.container["securityContext"][key] == true).then(|| (key, self.owner.at(key)));
-        Access::of(&self.describe(), root, |folder| {
-            let (mount, volume) = self.mounts().find(|(mount, _)| mount["mountPath"] == folder)?;
+        Access::of(&self.describe(), root, |directory| {
+            let (mount, volume) =
+                self.mounts().find(|(mount, _)| mount["mountPath"] == directory)?;
             let is_read_only =
                 [mount, &volume["persistentVolumeClaim"]].iter().any(|it| it["readOnly"] == true);
             is_read_only.then(|| ("a read-only mount", self.owner.at("volumeMounts")))

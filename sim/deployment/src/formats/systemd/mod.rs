@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Where drop-ins lie, from the lowest precedence to the highest.
-const UNIT_FOLDERS: [&str; 4] =
+const UNIT_DIRECTORIES: [&str; 4] =
     ["lib/systemd/system", "usr/lib/systemd/system", "run/systemd/system", "etc/systemd/system"];
 
 const HOOKS: [&str; 4] = ["ExecStartPre", "ExecStartPost", "ExecStop", "ExecStopPost"];
@@ -163,9 +163,9 @@ impl Reader<'_> {
     /// The `.conf` files of a unit, by name. Of two with the same name, one hides the other.
     fn drop_ins(&self, unit: &Path, name: &str) -> Vec<PathBuf> {
         let root = self.files.root_of(unit);
-        let system = root.iter().flat_map(|root| UNIT_FOLDERS.map(|it| root.join(it)));
-        let folders = unit.parent().map(Path::to_owned).into_iter().chain(system);
-        let entries = folders.flat_map(|it| self.files.list(&it.join(format!("{name}.d"))));
+        let system = root.iter().flat_map(|root| UNIT_DIRECTORIES.map(|it| root.join(it)));
+        let directories = unit.parent().map(Path::to_owned).into_iter().chain(system);
+        let entries = directories.flat_map(|it| self.files.list(&it.join(format!("{name}.d"))));
         let found = entries.map(|path| (path.file_name().map(ToOwned::to_owned), path));
         let is_used =
             |path: &PathBuf| path.extension() == Some("conf".as_ref()) && self.files.exists(path);

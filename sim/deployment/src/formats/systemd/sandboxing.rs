@@ -9,7 +9,7 @@ use crate::{Problem, Remedy};
 const YES: &[&str] = &["yes", "true", "on", "1"];
 const HOMES: &[&str] = &["/home", "/root"];
 
-/// The directives that, with one of these values, make these folders read-only.
+/// The directives that, with one of these values, make these directories read-only.
 const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
     ("ProtectSystem", YES, &["/usr", "/boot"]),
     ("ProtectSystem", &["full"], &["/usr", "/boot", "/etc"]),
@@ -19,7 +19,7 @@ const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
     ("ProtectHome", &["read-only", "tmpfs"], HOMES),
 ];
 
-/// The lists of writable folders, each with the folder that its items are in.
+/// The lists of writable directories, each with the directory that its items are in.
 const WRITABLE: [(&str, &str); 7] = [
     ("ReadWritePaths", "/"),
     ("ReadWriteDirectories", "/"),
@@ -50,44 +50,47 @@ fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Di
     listed(all, key).pop().filter(|it| values.contains(&&*it.value))
 }
 
-/// The folders of a list. An item may be optional (`-`), or be `SOURCE:DESTINATION`.
-fn folders(list: &Directive) -> impl Iterator<Item = &str> {
+/// The directories of a list. An item may be optional (`-`), or be `SOURCE:DESTINATION`.
+fn directories(list: &Directive) -> impl Iterator<Item = &str> {
     let items =
         list.value.split_whitespace().map(|it| it.trim_matches('"').trim_start_matches(['-', '+']));
     items.filter_map(|it| it.split(':').take(2).last())
 }
 
-/// Whether a folder of the list `key` is below one that is hidden, so that the list cannot open it.
-fn is_hidden(all: &[Directive], key: &str, folder: &Path) -> bool {
+/// Whether a directory of the list `key` is below one that is hidden, so that the list cannot open
+/// it.
+fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
     let lists = READ_ONLY.iter().filter(|it| it.starts_with("Inaccessible"));
-    let mut hidden = lists.flat_map(|it| listed(all, it)).flat_map(folders);
+    let mut hidden = lists.flat_map(|it| listed(all, it)).flat_map(directories);
     let tmpfs = set_to(all, "ProtectHome", &["tmpfs"]).filter(|_| key != "BindPaths");
     let hides_homes = set_to(all, "ProtectHome", YES).or(tmpfs).is_some();
-    hidden.any(|it| folder.starts_with(it))
-        || hides_homes && HOMES.iter().any(|it| folder.starts_with(it))
+    hidden.any(|it| directory.starts_with(it))
+        || hides_homes && HOMES.iter().any(|it| directory.starts_with(it))
 }
 
 pub(super) fn access(all: &[Directive]) -> Access {
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
         let Some(it) = set_to(all, key, values) else { continue };
-        found.extend(protected.iter().map(|folder| (folder.into(), Some((key, it.place())))));
+        found.extend(protected.iter().map(|directory| (directory.into(), Some((key, it.place())))));
     }
     if set_to(all, "PrivateTmp", YES).or(set_to(all, "DynamicUser", YES)).is_some() {
         found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
     }
     for (key, parent) in WRITABLE {
-        let named = listed(all, key).into_iter().flat_map(folders);
-        let named = named.map(|folder| Path::new(parent).join(folder));
+        let named = listed(all, key).into_iter().flat_map(directories);
+        let named = named.map(|directory| Path::new(parent).join(directory));
         found.extend(named.filter(|it| !is_hidden(all, key, it)).map(|it| (it, None)));
     }
     for key in READ_ONLY {
         for list in listed(all, key) {
-            found.extend(folders(list).map(|folder| (folder.into(), Some((key, list.place())))));
+            found.extend(
+                directories(list).map(|directory| (directory.into(), Some((key, list.place())))),
+            );
         }
     }
-    let working_dir = listed(all, "WorkingDirectory").into_iter().flat_map(folders).last();
-    Access { working_dir: working_dir.unwrap_or("/").into(), folders: found }
+    let working_dir = listed(all, "WorkingDirectory").into_iter().flat_map(directories).last();
+    Access { working_dir: working_dir.unwrap_or("/").into(), directories: found }
 }
 
 /// The directive that keeps etcd from the network.

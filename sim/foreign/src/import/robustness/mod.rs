@@ -1,4 +1,4 @@
-//! Reports of etcd's robustness tests: folders `client-N`, each with an `operations.json` of
+//! Reports of etcd's robustness tests: directories `client-N`, each with an `operations.json` of
 //! Porcupine operations over the model's requests and responses, a `watch.json`, or both.
 //!
 //! Only the clients' records are read. The tests' own validation also reads the members' logs, so
@@ -33,8 +33,8 @@ pub(super) fn is_operation(record: &Record) -> bool {
     record.value.get("Input").is_some_and(|input| input.get("Type").is_some())
 }
 
-/// Reads the report in a folder.
-pub(super) fn folder(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
+/// Reads the report in a directory.
+pub(super) fn directory(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
     let fail = |what: String| ImportError { path: path.to_owned(), line: None, what };
     let read = |name: &str| -> Result<Vec<File>, ImportError> {
         let paths = files(path, name).map_err(|error| fail(error.to_string()))?;
@@ -43,7 +43,7 @@ pub(super) fn folder(path: &Path, assumptions: &Assumptions) -> Result<Imported,
     };
     let operations = read(OPERATIONS)?;
     if operations.is_empty() {
-        return Err(fail(format!("no folder `client-N` in it has an `{OPERATIONS}`")));
+        return Err(fail(format!("no directory `client-N` in it has an `{OPERATIONS}`")));
     }
     import(&operations, &read(WATCHES)?, assumptions)
 }
@@ -59,13 +59,14 @@ pub(super) fn file(
     if let Some(report) = report
         && files(report, OPERATIONS).is_ok_and(|files| files.len() > 1 && files.contains(&whole))
     {
-        let what = format!("this file has only one client: pass the folder {}", report.display());
+        let what =
+            format!("this file has only one client: pass the directory {}", report.display());
         return Ok(Imported::not_understood(FORMAT, vec![what]));
     }
     import(&[(path.to_owned(), records)], &[], assumptions)
 }
 
-/// The files of that name in the folders of a report.
+/// The files of that name in the directories of a report.
 fn files(report: &Path, name: &str) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(report)? {
@@ -76,9 +77,9 @@ fn files(report: &Path, name: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The number of a folder `client-N`.
-fn client(folder: &Path) -> Option<u32> {
-    folder.file_name()?.to_str()?.strip_prefix("client-")?.parse().ok()
+/// The number of a directory `client-N`.
+fn client(directory: &Path) -> Option<u32> {
+    directory.file_name()?.to_str()?.strip_prefix("client-")?.parse().ok()
 }
 
 /// Reads the operations and the watches of all clients.

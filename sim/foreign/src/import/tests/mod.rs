@@ -91,9 +91,9 @@ fn a_record_that_is_cut_off_names_line_and_column() {
 
 #[test]
 fn an_unknown_format_error_lists_the_supported_formats() {
-    let folder = std::env::temp_dir().join(format!("detsim-import-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("there is room");
-    let path = folder.join("file");
+    let directory = std::env::temp_dir().join(format!("detsim-import-{}", std::process::id()));
+    std::fs::create_dir_all(&directory).expect("there is room");
+    let path = directory.join("file");
     for no_history in [
         &b"\x89PNG\r\n\x1a\n\xff"[..],
         b"",
@@ -108,5 +108,5 @@ fn an_unknown_format_error_lists_the_supported_formats() {
         let shown = String::from_utf8_lossy(no_history);
         assert!(error.contains(": is not in a known history format: "), "{shown}: {error}");
     }
-    std::fs::remove_dir_all(&folder).expect("it is there");
+    std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -68,7 +68,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     Ok(concrete)
 }
 
-/// Copies a file, a folder or a snapshot to the disks of hosts, and resolves the targets.
+/// Copies a file, a directory or a snapshot to the disks of hosts, and resolves the targets.
 pub fn copy(
     runner: &mut Runner<'_>,
     path: &str,

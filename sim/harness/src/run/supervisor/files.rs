@@ -76,14 +76,14 @@ pub fn reload(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop
     Ok(std::mem::replace(&mut loaded.texts, texts) != loaded.texts)
 }
 
-/// The kubelet reads each file of the folder that is not hidden, and so also a backup copy.
+/// The kubelet reads each file of the directory that is not hidden, and so also a backup copy.
 fn manifest(
     runner: &mut Runner<'_>,
     member: MemberIndex,
     path: &str,
 ) -> Result<Option<String>, Stop> {
-    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-    let mut files = runner.sidecars()?.read_files(folder, member);
+    let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let mut files = runner.sidecars()?.read_files(directory, member);
     // The temporary file of `sed -i` is about to replace the manifest.
     files.retain(|(path, text)| {
         !path.contains("/.") && !path.contains("/sed") && text.contains("etcd")
@@ -91,7 +91,7 @@ fn manifest(
     files.dedup_by(|one, other| one.1 == other.1);
     if let [(one, _), (other, _), ..] = &files[..] {
         let what = format!(
-            "tell whether the kubelet runs {one} or {other}: keep copies in another folder"
+            "tell whether the kubelet runs {one} or {other}: keep copies in another directory"
         );
         return Err(cannot(runner, what));
     }

@@ -126,7 +126,7 @@ impl Writer<'_> {
             .extend(self.deployment.hosts().flat_map(|(host, member)| member.installation(&host)));
         lines!(self: "put {KEYS}/saved v via={first}");
         if runbook.backup_script.is_some() {
-            let folder = quoted_if_needed(&runbook.backup_dir);
+            let directory = quoted_if_needed(&runbook.backup_dir);
             lines!(self:
                 "start make-backup-dir",
                 "expect make-backup-dir exits code=0",
@@ -137,7 +137,7 @@ impl Writer<'_> {
                 "wait 40s",
                 "start second-backup",
                 "expect second-backup exits code=0 within=10m",
-                "copy {folder} from={first} to all",
+                "copy {directory} from={first} to all",
             );
         } else {
             let file = quoted_if_needed(&runbook.snapshot());

@@ -13,7 +13,7 @@ use detsim::language::Script;
 use detsim::timeline;
 use detsim::world::Launch;
 use detsim::world::options::Options;
-use detsim_campaign::folder::Folder;
+use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::{Context, Usage};
 use detsim_record::diagnosis::Diagnosis;
@@ -75,7 +75,7 @@ impl Report<'_> {
 ///
 /// As [`replay`], and if the run does not fail or the directory cannot be written.
 pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Exported, Usage> {
-    let folder = Folder::open(Some(directory), "export")
+    let output = OutputDirectory::open(Some(directory), "export")
         .map_err(|Usage(why)| Usage(why.replace("--out", "--export")))?;
     let Replayed { record, named, .. } = &replay(context, source, &super::Options::default())?;
     let Some(diagnosis) = Diagnosis::of(record) else {
@@ -106,7 +106,7 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
         diagnosis,
     };
     let put = |name: &str, text: &str| {
-        folder.put(name, text).map_err(|error| Usage(format!("{}: {error}", shown(directory))))
+        output.put(name, text).map_err(|error| Usage(format!("{}: {error}", shown(directory))))
     };
     let mut files = Vec::new();
     let steps = timeline::steps(record, context.registry.vocabulary());

@@ -8,12 +8,12 @@ const WIPED: &str =
 
 /// A failure is found, has a page, is shrunk, and replays in the world that its plan names.
 fn a_failure_is_followed_up(program: &str, world: &str) {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(world);
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).expect("the target directory is writable");
-    std::fs::write(folder.join("wiped.scenario"), WIPED).expect("so is its new folder");
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(world);
+    let _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir_all(&directory).expect("the target directory is writable");
+    std::fs::write(directory.join("wiped.scenario"), WIPED).expect("so is its new directory");
     let detsim = |line: &str| {
-        let output = Command::new(program).args(line.split(' ')).current_dir(&folder).output();
+        let output = Command::new(program).args(line.split(' ')).current_dir(&directory).output();
         String::from_utf8_lossy(&output.expect("it was built").stdout).into_owned()
     };
     let run = format!("run wiped.scenario --seed 1 --world {world}");
@@ -24,7 +24,7 @@ fn a_failure_is_followed_up(program: &str, world: &str) {
     assert!(trace(&page).is_some() && trace(&page) == trace(&plan), "{page}{plan}");
     assert!(plan.contains(&format!("in the {world} world")), "{plan}");
     let shrunk = detsim("shrink out/wiped-1.plan --out small.scenario");
-    let small = std::fs::read_to_string(folder.join("small.scenario")).expect(&shrunk);
+    let small = std::fs::read_to_string(directory.join("small.scenario")).expect(&shrunk);
     assert_eq!(small.matches("\nput ").count(), 1, "{small}");
     let twice = detsim(&format!("{run} --check-determinism --json"));
     assert!(twice.contains(r#""deterministic":true"#), "{twice}");

@@ -12,11 +12,11 @@ use super::cores::Cores;
 use super::syncs::{Delay, SlowSyncs, own_time};
 use super::throttle::Throttle;
 
-/// Why this machine lacks a capability for members whose files are in this folder, if it does.
-pub fn lacks(capability: Capability, folder: &Path) -> Option<String> {
+/// Why this machine lacks a capability for members whose files are in this directory, if it does.
+pub fn lacks(capability: Capability, directory: &Path) -> Option<String> {
     let tried = match capability {
         Capability::SlowDisks => SlowSyncs::probe().map_err(|it| ("seccomp's notifications", it)),
-        Capability::ThrottledDisks => Throttle::new(folder)
+        Capability::ThrottledDisks => Throttle::new(directory)
             .map(drop)
             .map_err(|it| ("root, and a cgroup for a block device", it)),
         _ => Ok(()),
@@ -38,11 +38,12 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// For a world with these capabilities, and a host whose files are in this folder.
-    pub fn new(capabilities: &Capabilities, folder: &Path) -> io::Result<Hardware> {
-        let throttle = capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(folder));
+    /// For a world with these capabilities, and a host whose files are in this directory.
+    pub fn new(capabilities: &Capabilities, directory: &Path) -> io::Result<Hardware> {
+        let throttle =
+            capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(directory));
         let syncs = capabilities.has(Capability::SlowDisks).then(SlowSyncs::default);
-        let own_sync = throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(folder))?;
+        let own_sync = throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(directory))?;
         Ok(Hardware { syncs, own_sync, throttle: throttle.transpose()?, ..Hardware::default() })
     }
 

@@ -88,9 +88,9 @@ impl SlowSyncs {
     }
 }
 
-/// How long this machine's disk usually takes for a small append and its sync, in this folder.
-pub fn own_time(folder: &Path) -> io::Result<Duration> {
-    let path = folder.join("sync-probe");
+/// How long this machine's disk usually takes for a small append and its sync, in this directory.
+pub fn own_time(directory: &Path) -> io::Result<Duration> {
+    let path = directory.join("sync-probe");
     let mut file = File::create_new(&path)?;
     let mut timed = || {
         let began = Instant::now();

@@ -19,10 +19,10 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// For the disk that holds this folder.
-    pub fn new(folder: &Path) -> io::Result<Throttle> {
+    /// For the disk that holds this directory.
+    pub fn new(directory: &Path) -> io::Result<Throttle> {
         static MADE: AtomicU32 = AtomicU32::new(0);
-        let number = fs::metadata(folder)?.dev();
+        let number = fs::metadata(directory)?.dev();
         let device =
             format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
         let is_partition = Path::new(&device).join("partition").exists();
@@ -31,8 +31,8 @@ impl Throttle {
         } else {
             "dev"
         }));
-        let device =
-            device.map_err(|_| io::Error::other("the temporary folder is on no block device"))?;
+        let device = device
+            .map_err(|_| io::Error::other("the temporary directory is on no block device"))?;
         let legacy = Path::new(ROOT).join("blkio");
         let is_legacy = legacy.exists();
         let name =

@@ -66,8 +66,8 @@ impl SmallDisk {
 }
 
 /// Frees the unwritten space of segments, as on a file system without preallocation.
-fn release_reserved(folder: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+fn release_reserved(directory: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
         if entry.file_type()?.is_dir() {

@@ -75,10 +75,10 @@ pub struct Line {
 }
 
 impl Line {
-    /// Its folder, file and number, as `stall places=` takes them: `mvcc/kvstore.go:212`.
+    /// Its directory, file and number, as `stall places=` takes them: `mvcc/kvstore.go:212`.
     pub(crate) fn place(&self) -> String {
-        let folder = self.file.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
-        format!("{}:{}", &self.file[folder..], self.number)
+        let directory = self.file.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
+        format!("{}:{}", &self.file[directory..], self.number)
     }
 }
 
@@ -201,7 +201,7 @@ impl Code {
     }
 
     /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without
-    /// folders.
+    /// directories.
     pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
         let (file, number) = place.rsplit_once(':').unwrap_or_default();
         let end = format!("/{file}");

@@ -115,8 +115,8 @@ impl Hosts for SandboxWorld {
         let client_url = self.client_url(member);
         let place = Place { name, data_dir, peer_url, client_url }.flags();
         let tls = self.tls;
-        let folder = Path::new(CERTIFICATES);
-        let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(folder)));
+        let directory = Path::new(CERTIFICATES);
+        let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(directory)));
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
         let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
         for flags in [&mut flags, &mut settled.flags] {

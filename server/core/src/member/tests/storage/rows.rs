@@ -21,9 +21,9 @@ use crate::storage::schema::{DatabaseImage, bucket};
 
 /// The database of a real member of that minor version.
 fn theirs(minor: &str) -> DatabaseImage {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/database");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/database");
     let disk = MemoryDisk::new();
-    let bytes = std::fs::read(folder.join(minor).join("snapshot.db")).expect("it is checked in");
+    let bytes = std::fs::read(directory.join(minor).join("snapshot.db")).expect("it is checked in");
     disk.put("snapshot.db", bytes);
     let bolt = Bolt::open(Arc::new(disk), "snapshot.db", BoltOptions::ETCD).expect("opened");
     DatabaseImage::read(&bolt.read()).expect("read")

@@ -8,7 +8,7 @@ pub const HOME: &str = "home/detsim";
 /// An application's working directory, which stands for that of `detsim`.
 pub const WORK: &str = "home/detsim/work";
 /// Has a symbolic link to each program in the user's `PATH`, so that a run does not depend on the
-/// folders of which that consists.
+/// directories of which that consists.
 pub const COMMANDS: &str = "opt/detsim/bin";
 
 /// The commands that detsim provides are in these too, because scripts often set their own `PATH`.
@@ -59,7 +59,7 @@ pub const SKELETON: &[&str] = &[
     "var/tmp",
 ];
 
-/// What belongs to a program in a folder `bin`, beside that folder.
+/// What belongs to a program in a directory `bin`, beside that directory.
 pub const INSTALLATION: &[&str] =
     &["bin", "conf", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "share", "ssl"];
 
@@ -98,7 +98,7 @@ pub const OPTIONAL: &[&str] = &[
 /// Makes a host that of an application, with the machine's programs and libraries.
 #[derive(Clone, Debug, Default)]
 pub struct Userland {
-    /// Further files and folders of the machine that it sees.
+    /// Further files and directories of the machine that it sees.
     pub named: Vec<String>,
     /// Commands that come before those in the user's `PATH`, with their paths on the machine.
     pub tools: BTreeMap<String, PathBuf>,

@@ -152,18 +152,18 @@ impl Tree {
 
     /// Mounts an input. If it is an installed program, also mounts what was installed with it.
     fn mount_with_installation(&mut self, path: &str, input: &str) {
-        let (prefix, folder) = split(split(path).0);
-        let parts = match folder {
+        let (prefix, directory) = split(split(path).0);
+        let parts = match directory {
             _ if self.userland.is_none() || self.input_at(path).is_some() => &[],
             "bin" | "sbin" => layout::INSTALLATION,
             // The scripts of pyenv and its like, which choose among the versions beside them.
             "shims" => &["."],
             _ => &[],
         };
-        let of_folder = Path::new(input).parent().filter(|it| it.ends_with(folder));
+        let of_directory = Path::new(input).parent().filter(|it| it.ends_with(directory));
         for part in parts {
-            let input = match of_folder.and_then(Path::to_str) {
-                Some(folder) => beside(folder, part),
+            let input = match of_directory.and_then(Path::to_str) {
+                Some(directory) => beside(directory, part),
                 None => beside(input, &format!("../{part}")),
             };
             self.mount(&lexical(prefix, part), &input);
@@ -171,7 +171,7 @@ impl Tree {
         self.mount(path, input);
     }
 
-    /// Shows a file or a folder under the name by which the user knows it.
+    /// Shows a file or a directory under the name by which the user knows it.
     pub fn show(&mut self, name: &str) {
         let path = lexical(WORK, name);
         let name = name.trim_end_matches('/');

@@ -118,7 +118,7 @@ fn generated_code_sees_the_fixed_processor() {
 #[test]
 fn only_named_files_are_visible_and_each_refusal_is_named() {
     need_sandbox!();
-    // Tests run in the crate's folder.
+    // Tests run in the crate's directory.
     let text = "exec 2>/dev/null; ls; head -c 3 src/lib.rs; cat Cargo.toml none ../loop /proc/kcore\n\
                 touch src/new; echo >new";
     let userland = Some(Userland { named: vec!["src".to_owned()], ..Userland::default() });

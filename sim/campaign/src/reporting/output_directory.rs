@@ -1,6 +1,6 @@
-//! Output folders. Each invocation gets its own: the next numbered folder for its subcommand, with
-//! a `latest` symlink, or an empty folder that the user names. Output is therefore never
-//! overwritten or mixed.
+//! Output directories. Each invocation gets its own: the next numbered directory for its
+//! subcommand, with a `latest` symlink, or an empty directory that the user names. Output is
+//! therefore never overwritten or mixed.
 //!
 //! To bound the output, records and HTML reports are kept only for the first few runs of each
 //! failure, and for any later run that is shorter. Plans are always kept. So are the logs of real
@@ -26,10 +26,10 @@ use crate::workers::lock;
 
 /// The number of runs per failure whose records and pages are kept regardless of length.
 const ALIKE: u32 = 10;
-/// The link to the newest of a command's folders.
+/// The link to the newest of a command's directories.
 const LATEST: &str = "latest";
 
-/// How the folder was obtained.
+/// How the directory was obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     /// Created with the next number.
@@ -40,11 +40,11 @@ enum Origin {
     Found,
 }
 
-/// An open output folder. If newly created and still empty, it is removed on drop.
+/// An open output directory. If newly created and still empty, it is removed on drop.
 #[derive(Debug)]
-pub struct Folder {
+pub struct OutputDirectory {
     directory: PathBuf,
-    /// An exclusive lock, held while the folder is open.
+    /// An exclusive lock, held while the directory is open.
     _lock: Option<File>,
     origin: Origin,
     /// The run names already assigned.
@@ -54,52 +54,52 @@ pub struct Folder {
     write_error: OnceLock<String>,
 }
 
-impl Folder {
-    /// Creates the command's next numbered folder, or opens the named one, which must be empty.
+impl OutputDirectory {
+    /// Creates the command's next numbered directory, or opens the named one, which must be empty.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be created, or is not empty.
-    pub fn open(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
+    /// If the directory cannot be created, or is not empty.
+    pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
         let location = named.map_or_else(|| usual(command), Path::to_owned);
         let fail = |error: io::Error| {
             let why = format!("cannot write reports to {}: {error}", shown(&location));
             Usage(if named.is_none() {
-                format!("{why}; `--out` names another folder")
+                format!("{why}; `--out` names another directory")
             } else {
                 why
             })
         };
         let Some(directory) = named else {
             let directory = numbered(&location).map_err(fail)?;
-            return Folder::of(directory, Origin::Numbered);
+            return OutputDirectory::of(directory, Origin::Numbered);
         };
         let origin = if directory.exists() { Origin::Found } else { Origin::Named };
         fs::create_dir_all(directory).map_err(fail)?;
-        let folder = Folder::of(directory.to_owned(), origin)?;
+        let output = OutputDirectory::of(directory.to_owned(), origin)?;
         if fs::read_dir(directory).map_err(fail)?.next().is_some() {
             let what = format!("--out: {} already contains files", shown(directory));
-            return Err(Usage(format!("{what}: remove them, or name another folder")));
+            return Err(Usage(format!("{what}: remove them, or name another directory")));
         }
-        Ok(folder)
+        Ok(output)
     }
 
-    /// Reopens the named folder, or the command's newest.
+    /// Reopens the named directory, or the command's newest.
     ///
     /// # Errors
     ///
-    /// If there is no such folder.
-    pub fn resume(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
+    /// If there is no such directory.
+    pub fn resume(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
         let location = usual(command);
         let newest = || Some(location.join(newest(&location)?.to_string()));
         match named.map(Path::to_owned).or_else(newest) {
-            Some(directory) => Folder::of(directory, Origin::Found),
+            Some(directory) => OutputDirectory::of(directory, Origin::Found),
             None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&location)))),
         }
     }
 
     /// Locks the directory; fails if another command holds it.
-    fn of(directory: PathBuf, origin: Origin) -> Result<Folder, Usage> {
+    fn of(directory: PathBuf, origin: Origin) -> Result<OutputDirectory, Usage> {
         let lock = File::open(&directory)
             .map_err(|error| Usage(format!("{}: {error}", shown(&directory))))?;
         let lock = match lock.try_lock() {
@@ -111,7 +111,7 @@ impl Folder {
             // A file system without locks.
             Err(TryLockError::Error(_)) => None,
         };
-        Ok(Folder {
+        Ok(OutputDirectory {
             directory,
             _lock: lock,
             origin,
@@ -137,7 +137,7 @@ impl Folder {
         self.write_error.get().map(String::as_str)
     }
 
-    /// The folder's path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.directory
     }
@@ -166,7 +166,7 @@ impl Folder {
         Ok(path)
     }
 
-    /// Reads a file in the folder, if it exists.
+    /// Reads a file in the directory, if it exists.
     pub fn read(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.directory.join(name)).ok()
     }
@@ -192,7 +192,7 @@ impl Folder {
         }
     }
 
-    /// A unique base name for a run's files, in the subfolder of its scenario's group.
+    /// A unique base name for a run's files, in the subdirectory of its scenario's group.
     pub fn name(&self, record: &RunRecord) -> String {
         self.free(file_name(record))
     }
@@ -244,16 +244,16 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for OutputDirectory {
     fn drop(&mut self) {
         if self.origin != Origin::Found {
-            // This succeeds only if the folder is empty.
+            // This succeeds only if the directory is empty.
             let _ = fs::remove_dir(&self.directory);
         }
     }
 }
 
-/// The default parent of a command's folders: under `reports/out` in the project, or under
+/// The default parent of a command's directories: under `reports/out` in the project, or under
 /// `detsim-out` in the current directory elsewhere.
 fn usual(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
@@ -267,13 +267,13 @@ fn project(here: &Path) -> Option<&Path> {
         .find(|above| above.join("scenarios").is_dir() && above.join("reports/src").is_dir())
 }
 
-/// The highest number among a command's folders.
+/// The highest number among a command's directories.
 fn newest(location: &Path) -> Option<u64> {
     let entries = fs::read_dir(location).ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max()
 }
 
-/// Creates the next numbered folder. Concurrent commands each get their own.
+/// Creates the next numbered directory. Concurrent commands each get their own.
 fn numbered(location: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(location)?;
     let mut number = newest(location).map_or(1, |newest| newest + 1);
@@ -286,7 +286,7 @@ fn numbered(location: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Copies a folder's files and subfolders, except those at its top that are `left_out`.
+/// Copies a directory's files and subdirectories, except those at its top that are `left_out`.
 ///
 /// # Errors
 ///
@@ -309,7 +309,7 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a file atomically, creating its parent folders.
+/// Writes a file atomically, creating its parent directories.
 ///
 /// # Errors
 ///
@@ -338,8 +338,8 @@ pub fn write_with(
         // A pipe or a terminal.
         return create(path);
     }
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(output) = path.parent() {
+        fs::create_dir_all(output)?;
     }
     let mut beside = path.as_os_str().to_owned();
     beside.push(format!(".{}.part", std::process::id()));
@@ -355,8 +355,8 @@ pub fn write_with(
     written
 }
 
-/// The scenario's name and the seed. Of a file, only the stem counts: its folders may be those of
-/// an earlier command's output, where its name ends with the seed already.
+/// The scenario's name and the seed. Of a file, only the stem counts: its directories may be those
+/// of an earlier command's output, where its name ends with the seed already.
 fn file_name(record: &RunRecord) -> String {
     let path = Path::new(&record.scenario);
     let is_file = path.extension().is_some() || path.is_file();
@@ -374,19 +374,19 @@ fn file_name(record: &RunRecord) -> String {
 mod tests {
     use super::*;
 
-    /// A temporary folder for one test.
+    /// A temporary directory for one test.
     fn scratch(name: &str) -> PathBuf {
         let process = std::process::id();
-        let folder = std::env::temp_dir().join(format!("detsim-folder-{process}-{name}"));
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).unwrap();
-        folder
+        let output = std::env::temp_dir().join(format!("detsim-directory-{process}-{name}"));
+        let _ = fs::remove_dir_all(&output);
+        fs::create_dir_all(&output).unwrap();
+        output
     }
 
     #[test]
     fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
         let location = scratch("numbers");
-        let open = || Folder::of(numbered(&location).unwrap(), Origin::Numbered).unwrap();
+        let open = || OutputDirectory::of(numbered(&location).unwrap(), Origin::Numbered).unwrap();
         let one = open();
         let other = open();
         one.put("index.html", "one").unwrap();
@@ -401,16 +401,16 @@ mod tests {
     }
 
     #[test]
-    fn a_named_folder_must_be_empty_and_unlocked() {
+    fn a_named_directory_must_be_empty_and_unlocked() {
         let location = scratch("named");
         let out = location.join("out");
-        let refusal = || Folder::open(Some(&out), "run").unwrap_err().0;
-        let folder = Folder::open(Some(&out), "run").unwrap();
+        let refusal = || OutputDirectory::open(Some(&out), "run").unwrap_err().0;
+        let output = OutputDirectory::open(Some(&out), "run").unwrap();
         assert!(refusal().ends_with("is being written by another command"));
-        folder.put("index.html", "").unwrap();
-        drop(folder);
-        assert!(refusal().ends_with("remove them, or name another folder"), "{}", refusal());
-        assert!(Folder::resume(Some(&out), "run").is_ok());
+        output.put("index.html", "").unwrap();
+        drop(output);
+        assert!(refusal().ends_with("remove them, or name another directory"), "{}", refusal());
+        assert!(OutputDirectory::resume(Some(&out), "run").is_ok());
         fs::remove_dir_all(location).unwrap();
     }
 

@@ -58,17 +58,17 @@ fn verdict(subject: &Subject) -> String {
     let achieved = subject.median("all.achieved_per_s").unwrap_or(0.0);
     let rate = show(Unit::Rate, achieved);
     let errors = subject.median("all.errors_percent").unwrap_or(0.0);
-    let budgets = Vec::from_iter(subject.runs.iter().flat_map(|run| &run.budgets));
-    let why = match (subject.shortfall(), budgets.iter().find(|budget| !budget.holds)) {
+    let results = Vec::from_iter(subject.runs.iter().flat_map(|run| &run.performance));
+    let why = match (subject.shortfall(), results.iter().find(|result| !result.holds)) {
         (Some((offered, _)), _) => {
             let mut errors = subject.runs.iter().filter_map(|run| run.usual_error.as_ref());
             let is_late = errors.all(|it| it.contains("deadline") || it.contains("timed out"));
             let how = if is_late { "did not keep up" } else { "failed requests" };
             format!("the cluster {how}, and served {rate} of {}", show(Unit::Rate, offered))
         }
-        (_, Some(limit)) => format!("it breaks the limit `{}`", limit.budget),
+        (_, Some(limit)) => format!("it breaks the limit `{}`", limit.expectation),
         _ if errors >= ERRORS_MAX => {
-            let held = if budgets.is_empty() { "" } else { ", but all limits hold" };
+            let held = if results.is_empty() { "" } else { ", but all limits hold" };
             return format!("{} of the requests failed{held}.", show(Unit::Share, errors));
         }
         _ if achieved == 0.0 => return "This load has no rate.".to_owned(),

@@ -1,11 +1,12 @@
-//! The report of `detsim bench`: budgets, latencies, alerts and comparisons, as tables and exports.
+//! The report of `detsim bench`: performance expectations, latencies, alerts and comparisons, as
+//! tables and exports.
 
 use std::collections::BTreeMap;
 
 use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
 use detsim_measure::statistics::{Difference, Estimate};
 use detsim_record::words::{and, counted};
-use detsim_record::{BudgetResult, Verdict};
+use detsim_record::{PerformanceResult, Verdict};
 use detsim_results::tally::Tally;
 use maud::html;
 use serde::Deserialize;
@@ -204,15 +205,20 @@ fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
     [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
 }
 
-/// In how many runs each budget held, and what was measured in the worst run that broke it.
-fn budgets(subject: &Subject) -> Table {
-    let mut table = Table::new([Column::text("budget"), Column::text("result"), Column::text("")]);
+/// In how many runs each performance expectation held, and what was measured in the worst run that
+/// broke it.
+fn expectations(subject: &Subject) -> Table {
+    let mut table =
+        Table::new([Column::text("expectation"), Column::text("result"), Column::text("")]);
     let all =
-        || subject.runs.iter().flat_map(|run| run.budgets.iter().map(move |it| (run.seed, it)));
+        || subject.runs.iter().flat_map(|run| run.performance.iter().map(move |it| (run.seed, it)));
     let mut names: Vec<&str> = Vec::new();
-    all().for_each(|(_, it)| names.extend((!names.contains(&&*it.budget)).then_some(&*it.budget)));
+    all().for_each(|(_, it)| {
+        names.extend((!names.contains(&&*it.expectation)).then_some(&*it.expectation))
+    });
     for name in names {
-        let own: Vec<(u64, &BudgetResult)> = all().filter(|it| it.1.budget == name).collect();
+        let own: Vec<(u64, &PerformanceResult)> =
+            all().filter(|it| it.1.expectation == name).collect();
         let (seed, shown) = own
             .iter()
             .min_by_key(|it| (it.1.holds, -it.1.badness))
@@ -374,7 +380,8 @@ impl Report {
         parts.extend(self.subjects.iter().map(|subject| Part {
             heading: subject.title(),
             answer: [answer::sentences(subject), alerts(subject)].concat(),
-            tables: [requests, causes::zones, causes::parts, budgets].map(|it| it(subject)).into(),
+            tables:
+                [requests, causes::zones, causes::parts, expectations].map(|it| it(subject)).into(),
         }));
         Layout::new(parts, &self.subjects, &self.tally)
     }

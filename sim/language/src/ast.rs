@@ -9,7 +9,7 @@ use std::time::Duration;
 use detsim_kernel::seed::RandomSource;
 use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
 
-use super::budget::Budget;
+use super::performance::PerformanceExpectation;
 use super::value::{Settings, word_for};
 use crate::capability::Capability;
 use crate::fault::{
@@ -185,7 +185,7 @@ pub enum Statement {
     },
     /// Gives the initial members a database before they first start.
     Preload(Origin),
-    /// Lets time pass. Budgets and benchmarks count nothing before its end.
+    /// Lets time pass. Performance expectations and benchmarks count nothing before its end.
     WarmUp(Duration),
     /// Reads the status of a saved snapshot.
     Inspect {
@@ -500,7 +500,7 @@ pub enum Expect {
     /// So far, linearizable reads have failed only around elections and restarts.
     ReadsSucceed,
     /// So far, clients have seen latencies, outages, errors or a throughput within a limit.
-    Budget(Budget),
+    Performance(PerformanceExpectation),
     /// A finding of this checker or rule makes the run pass, and its absence makes it fail.
     Finding(String),
     /// A checker reports that it checked this, which shows that the run exercised it.

@@ -142,7 +142,7 @@ fn takes_time(statement: &Statement) -> bool {
     match statement {
         Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => !time.is_zero(),
         Statement::Expect(expect) => {
-            !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Budget(_))
+            !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Performance(_))
         }
         Statement::Needs(_)
         | Statement::Seed(_)

@@ -7,7 +7,6 @@
 
 pub mod apps;
 pub mod ast;
-pub mod budget;
 pub mod capability;
 pub mod choices;
 mod error;
@@ -18,6 +17,7 @@ mod idle;
 mod lexer;
 mod needs;
 mod parser;
+pub mod performance;
 mod print;
 pub mod promises;
 pub mod response;

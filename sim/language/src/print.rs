@@ -7,8 +7,8 @@
 use std::fmt::{self, Write};
 
 use crate::ast::*;
-use crate::budget::Budget;
 use crate::fault::Stall;
+use crate::performance::PerformanceExpectation;
 use crate::statements::{actions, answers, expectations, names, requests, script};
 use crate::syntax::Syntax;
 use crate::value::{Settings, Value};
@@ -97,7 +97,7 @@ display! {
     Stall: actions::STALL,
     Address: actions::ADDRESS,
     Expect: expectations::EXPECT,
-    Budget: expectations::BUDGET,
+    PerformanceExpectation: expectations::PERFORMANCE,
     Operation: requests::OPERATION,
     Request: requests::REQUEST,
     AlarmOf: requests::ALARM,

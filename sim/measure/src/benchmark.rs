@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{BudgetResult, Outage};
+use detsim_record::{Outage, PerformanceResult};
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Fired;
@@ -83,8 +83,9 @@ pub struct Run {
     /// How busy the simulated hardware was; with a saturation point, at that rate.
     #[serde(skip)]
     pub utilizations: Option<Vec<Utilization>>,
-    /// The budgets of its scenario.
-    pub budgets: Vec<BudgetResult>,
+    /// The results of the scenario's performance expectations.
+    #[serde(rename = "budgets")]
+    pub performance: Vec<PerformanceResult>,
     /// The error that its clients got most often, unless errors were rare.
     pub usual_error: Option<String>,
     /// The alerts that it would have raised; `None` if no metrics could be scraped.
@@ -113,7 +114,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The figures of a run, without budgets, alerts and faults.
+    /// The figures of a run, without performance expectations, alerts and faults.
     pub fn of(seed: u64, measurement: &Measurement) -> Run {
         let mut figures = BTreeMap::new();
         for (kind, requests) in &measurement.requests {

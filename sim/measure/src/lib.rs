@@ -1,4 +1,4 @@
-//! What `detsim bench`, `detsim bench process` and budgets have in common.
+//! What `detsim bench`, `detsim bench process` and performance expectations have in common.
 //!
 //! [`Arrivals`] says when the requests of an open loop are due. [`Latencies`] and [`Requests`] hold
 //! what they took. [`statistics`] tells differences from noise, and [`benchmark`] applies that to

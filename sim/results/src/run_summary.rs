@@ -102,7 +102,7 @@ pub struct Unmet {
     pub statement: String,
     /// What happened.
     pub what: String,
-    /// For a limit, the measured value as `BudgetResult::badness` has it; otherwise 0.
+    /// For a limit, the measured value as `PerformanceResult::badness` has it; otherwise 0.
     pub badness: i64,
 }
 
@@ -115,7 +115,7 @@ impl Unmet {
             if finding.is_expectation() && run.findings.contains(&finding) {
                 let limits = run
                     .execution
-                    .budgets
+                    .performance
                     .iter()
                     .filter(|it| deviation.what.ends_with(&it.measured));
                 let badness = limits.map(|limit| limit.badness).max().unwrap_or(0);

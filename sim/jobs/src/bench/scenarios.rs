@@ -204,7 +204,7 @@ fn run_case(case: &Case, seed: u64) -> Done {
     let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
     let mut run = Run {
         leader_zone: zone.clone(),
-        budgets: record.execution.budgets.clone(),
+        performance: record.execution.performance.clone(),
         is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
         usual_error: usual_error(history).map(str::to_owned),
         alerts: fired.map(|it| it.0),

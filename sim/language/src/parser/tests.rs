@@ -504,7 +504,7 @@ fn repeats_are_indented_and_unrolled() {
 }
 
 #[test]
-fn a_wrong_repeat_or_budget_gets_one_error() {
+fn a_wrong_repeat_or_performance_expectation_gets_one_error() {
     for (lines, error) in [
         ("repeat 2\nput k v", "2:1: `repeat` has no `end` below it"),
         ("put k v\nend", "3:1: `end` has no `repeat N` above it"),
@@ -525,7 +525,7 @@ fn a_wrong_repeat_or_budget_gets_one_error() {
 }
 
 #[test]
-fn budgets_round_trip() {
+fn performance_expectations_round_trip() {
     same("expect p99.9 put < 20ms last=5s");
     same("expect max serializable-get < 1s");
     same("expect outage < 2s");

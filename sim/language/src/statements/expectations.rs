@@ -7,8 +7,8 @@ use detsim_record::Activity;
 
 use super::names::{MEMBER, ONE, TARGETS};
 use crate::ast::{Expect, Target, Targets};
-use crate::budget::{Budget, Limit, MAX, RequestClass};
 use crate::error::{Problem, nearest};
+use crate::performance::{Limit, MAX, PerformanceExpectation, RequestClass};
 use crate::syntax::*;
 use crate::value::{digits, percent, show_percent};
 
@@ -55,7 +55,7 @@ syntax! {
     Expect::Objects(objects) = ["objects" {objects: Or(Many(QUOTED), Vec::new())}];
 
     "expect p99 put < 20ms": "limits latency; `outage`, `errors` and `throughput` work alike"
-    Expect::Budget(budget) = [{budget: BUDGET}];
+    Expect::Performance(expectation) = [{expectation: PERFORMANCE}];
 
     "expect n1 exits code=1": "the process must exit by itself"
     Expect::Exits { targets, code, log, within } = [{targets: TARGETS} "exits"
@@ -89,8 +89,8 @@ syntax! {
 }
 
 syntax! {
-    pub const BUDGET: Budget;
-    Budget { limit, last } = [{limit: LIMIT} {last: Opt(Set("last", DURATION))}];
+    pub const PERFORMANCE: PerformanceExpectation;
+    PerformanceExpectation { limit, last } = [{limit: LIMIT} {last: Opt(Set("last", DURATION))}];
 }
 
 syntax! {

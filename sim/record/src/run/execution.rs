@@ -75,9 +75,9 @@ pub struct Execution {
     pub has_workloads: bool,
     /// Descriptions of the performance limits and recovery deadlines that were met.
     pub met: Vec<String>,
-    /// Each budget that was evaluated, in order.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub budgets: Vec<BudgetResult>,
+    /// Each performance expectation that was evaluated, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty", rename = "budgets")]
+    pub performance: Vec<PerformanceResult>,
     /// What the run cannot show because of how it was set up, in words.
     pub limits: Vec<String>,
     /// The statements that had no effect, in words.
@@ -86,9 +86,10 @@ pub struct Execution {
 
 /// A limit on latency, outages, errors or throughput, and what was measured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BudgetResult {
+pub struct PerformanceResult {
     /// As the script has it: `p99 put < 20ms`.
-    pub budget: String,
+    #[serde(rename = "budget")]
+    pub expectation: String,
     /// Whether it held.
     pub holds: bool,
     /// What was measured, as a clause.

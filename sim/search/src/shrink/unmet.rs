@@ -78,7 +78,7 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
             | Expect::ReadsSucceed,
         ) => sets_up,
         // A budget is for a given cluster under a given load.
-        Statement::Expect(Expect::Budget(_)) => matches!(
+        Statement::Expect(Expect::Performance(_)) => matches!(
             earlier,
             Statement::Option(_) | Statement::Cluster { .. } | Statement::Workload(_)
         ),

@@ -380,7 +380,7 @@ fn is_measuring(statement: &Statement) -> bool {
         Statement::Workload(it) => {
             it.kind == KV || matches!(it.settings.get("rate"), Some(Value::Ramp(..)))
         }
-        Statement::Expect(expect) => matches!(expect, Expect::Budget(_)),
+        Statement::Expect(expect) => matches!(expect, Expect::Performance(_)),
         Statement::Option(it) => it.has("measure") || it.has("benchmark"),
         Statement::Do(action) => matches!(action, Action::Cores(..)),
         other => matches!(other, Statement::WarmUp(_)),

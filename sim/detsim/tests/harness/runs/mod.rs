@@ -2,11 +2,11 @@
 
 mod answers;
 mod branches;
-mod budgets;
 mod fake;
 mod idle;
 mod imports;
 mod known;
+mod performance;
 mod plans;
 mod recovery;
 mod stalls;

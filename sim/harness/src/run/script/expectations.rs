@@ -6,7 +6,7 @@ use detsim_language::ast::{Expect, Target};
 use detsim_language::value::show_duration;
 use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply};
 
-use super::budgets::expect_budget;
+use super::performance::expect_performance;
 use super::resumption::expect_resumption;
 use crate::cluster::launch::expand;
 use crate::cluster::member::Member;
@@ -104,7 +104,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         }
         Expect::TermBelow(term) => expect_term_below(runner, *term)?,
         Expect::ReadsSucceed => expect_reads_succeed(runner)?,
-        Expect::Budget(budget) => expect_budget(runner, budget)?,
+        Expect::Performance(expectation) => expect_performance(runner, expectation)?,
         // The judge decides these.
         Expect::Finding(_) | Expect::Checked(_) => {}
     }

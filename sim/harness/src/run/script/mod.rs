@@ -4,13 +4,13 @@
 pub mod apps;
 
 mod availability;
-mod budgets;
 pub mod converge;
 mod expectations;
 mod hosts;
 mod objects;
 mod offline;
 pub mod pending;
+mod performance;
 pub(super) mod quiesce;
 mod restores;
 mod resumption;
@@ -120,7 +120,7 @@ impl Interpreter {
                 run_for(runner, &self.registry, &mut self.plan, faults, *time)?;
             }
             Statement::Wait(time) => runner.pass(*time)?,
-            Statement::WarmUp(time) => budgets::warm_up(runner, *time)?,
+            Statement::WarmUp(time) => performance::warm_up(runner, *time)?,
             Statement::Preload(origin) => preload(runner, origin)?,
             Statement::Settle | Statement::Check { .. } => settle(runner)?,
             Statement::CollectGarbage => _ = objects::collect_garbage(runner)?,

@@ -32,7 +32,7 @@ fn why_not(statement: &Statement) -> Option<&'static str> {
         Statement::Option(options) => (options.has("dialects") || options.has("gateway"))
             .then_some("clients speak only plain gRPC"),
         Statement::Expect(
-            Expect::Ready { .. } | Expect::Budget(_) | Expect::Finding(_) | Expect::Checked(_),
+            Expect::Ready { .. } | Expect::Performance(_) | Expect::Finding(_) | Expect::Checked(_),
         )
         | Statement::Seed(_)
         | Statement::Run(_)

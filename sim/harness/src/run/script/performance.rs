@@ -3,18 +3,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use detsim_language::budget::{Budget, Limit, RequestClass};
+use detsim_language::performance::{Limit, PerformanceExpectation, RequestClass};
 use detsim_language::value::{Value, show_duration};
 use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show;
-use detsim_record::{BudgetResult, History, Observed, OpId, Outage, Time};
+use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Time};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
 /// What every run with a budget says, unless its servers are etcd.
-const NOT_ETCD: &str = "whether etcd meets these budgets: detcd syncs less often, and so is faster \
+const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less often, and so is faster \
                         on slow disks. Use `--world sandbox --server etcd=3.7`";
 
 /// A measure beside its limit.
@@ -23,7 +23,7 @@ struct Measured {
     broken: Option<&'static str>,
     /// The measure, as a clause.
     text: String,
-    /// See `BudgetResult::badness`.
+    /// See `PerformanceResult::badness`.
     badness: i64,
     /// The request that shows it, and when it exceeded the limit.
     evidence: Option<(OpId, Time)>,
@@ -162,45 +162,51 @@ pub fn warm_up(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
 }
 
 /// Holds the run so far to a budget. No time passes, and real time gets no allowance.
-pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Stop> {
+pub fn expect_performance(
+    runner: &mut Runner<'_>,
+    expectation: &PerformanceExpectation,
+) -> Result<(), Stop> {
     let now = runner.world.now();
     let mut period = period(&runner.history, now);
     period.start =
-        budget.last.map_or(period.start, |last| period.end.before(last).max(period.start));
+        expectation.last.map_or(period.start, |last| period.end.before(last).max(period.start));
     // The requests that clients owe now may still be sent, and are recorded only when they stop.
     let recorded = runner.history.load.unsent.len();
     runner.history.load.unsent.extend(runner.traffic.unsent(now));
-    let measured = measure(budget.limit, &runner.history, &period, now);
+    let measured = measure(expectation.limit, &runner.history, &period, now);
     runner.history.load.unsent.truncate(recorded);
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no such request was answered in the measured time: that needs a `workload`, a \
                    `run`, and a cluster that serves";
         Measured::new("unmeasured", false, NEVER, why.to_owned())
     });
-    if matches!(budget.limit, Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. })
-    {
+    if matches!(
+        expectation.limit,
+        Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. }
+    ) {
         runner.omissions.reports_percentiles();
     }
     let execution = &mut runner.execution;
-    if execution.budgets.is_empty() && runner.world.releases().iter().flatten().next().is_none() {
+    if execution.performance.is_empty() && runner.world.releases().iter().flatten().next().is_none()
+    {
         execution.limits.push(NOT_ETCD.to_owned());
     }
-    let result = BudgetResult {
-        budget: budget.to_string(),
+    let result = PerformanceResult {
+        expectation: expectation.to_string(),
         holds: broken.is_none(),
         measured: text.clone(),
         badness,
     };
-    execution.budgets.push(result);
+    execution.performance.push(result);
     let Some(rule) = broken else {
-        execution.met.push(format!("`expect {budget}` holds: {text}"));
+        execution.met.push(format!("`expect {expectation}` holds: {text}"));
         if is_open {
             let why = "held only so far: an outage had not ended at that line";
-            runner.omissions.leave_out(&format!("expect {budget}"), why);
+            runner.omissions.leave_out(&format!("expect {expectation}"), why);
         }
         return Ok(());
     };
-    let what = format!("`expect {budget}` does not hold: {text}");
+    let what = format!("`expect {expectation}` does not hold: {text}");
     let shown = evidence.map(|(op, at)| (op, at.min(now)));
     Err(runner.observe_in(Observed::Unmet(rule.to_owned()), what, shown))
 }

@@ -1,4 +1,5 @@
-//! Budgets: expectations on the latency, outages, errors and throughput that clients see.
+//! Performance expectations: limits on the latency, outages, errors and throughput that clients
+//! see.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ pub const MAX: u32 = 10_000;
 
 /// A limit, and the part of the run to which it applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct PerformanceExpectation {
     /// What is limited.
     pub limit: Limit,
     /// Only this much of the recent past counts; by default, the whole run so far.

@@ -166,8 +166,8 @@ fn case(text: &mut String, run: &RunSummary) {
                 body = format!("{body}\nconsequences: {all}");
             }
             body = format!("{body}\n{}", run.command);
-            if let Some(page) = &run.page {
-                body = format!("{body}\n{page}");
+            if let Some(html_report) = &run.html_report {
+                body = format!("{body}\n{html_report}");
             }
             let _ = writeln!(
                 text,

@@ -1,16 +1,16 @@
 //! The reports that are rendered from run records (`detsim_record`).
 //!
-//! `page` renders one run as HTML, and `sweep` many runs. `summary` renders results for a terminal,
-//! and `junit` for a CI server. A report depends only on the records: this crate contacts no
-//! cluster, reads no clock and writes no file.
+//! `run_report` renders one run as HTML, and `sweep` many runs. `summary` renders results for a
+//! terminal, and `junit` for a CI server. A report depends only on the records: this crate contacts
+//! no cluster, reads no clock and writes no file.
 
 pub mod junit;
 pub mod measured;
 pub mod nights;
 pub mod obligations;
-pub mod page;
 pub mod rehearsal;
 mod render;
+pub mod run_report;
 pub mod story;
 pub mod summary;
 pub mod sweep;

@@ -72,7 +72,7 @@ impl Totals {
         }
     }
 
-    /// The section of a sweep's page.
+    /// The section of a sweep's report.
     pub fn section(&self) -> Markup {
         section(self.0.iter().map(|(rule, it)| (rule.as_str(), it)))
     }

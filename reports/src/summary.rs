@@ -231,8 +231,8 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     groups
 }
 
-/// Failures by signature: the run count, and the shortest run's explanation, page (in `directory`)
-/// and replay command.
+/// Failures by signature: the run count, and the shortest run's explanation, report (in
+/// `directory`) and replay command.
 pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     let mut text = String::new();
     for group in groups(runs) {
@@ -272,8 +272,10 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
                 let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
             }
         }
-        if let Some(page) = first.small.as_ref().map(|it| &it.page).or(first.page.as_ref()) {
-            let _ = writeln!(text, "  {directory}/{page}");
+        if let Some(html_report) =
+            first.small.as_ref().map(|it| &it.html_report).or(first.html_report.as_ref())
+        {
+            let _ = writeln!(text, "  {directory}/{html_report}");
         }
         text.extend(evidence(first, directory).map(|line| format!("  {line}\n")));
         if let Some(small) = &first.small {
@@ -289,11 +291,11 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     text
 }
 
-/// Where the files of a run's real servers are, if it has a page in `directory`.
+/// Where the files of a run's real servers are, if it has a report in `directory`.
 pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
-    let page = run.page.as_ref().filter(|_| run.has_server_logs)?;
+    let html_report = run.html_report.as_ref().filter(|_| run.has_server_logs)?;
     let servers = run.servers.join(" and ");
-    let files = detsim_record::members_directory(page);
+    let files = detsim_record::members_directory(html_report);
     // A deterministic run can make its data directories again, and keeps none.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
     Some(format!("{what} of {servers}: {directory}/{files}"))
@@ -317,7 +319,7 @@ pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] 
     [tally.lines(), limits]
 }
 
-/// A tally as a section of a page, in which the `limits` are folded.
+/// A tally as a section of a report, in which the `limits` are folded.
 pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
     let [mut lines, limits] = tally_lines(tally, limits);
     lines[0].insert_str(0, "runs: ");
@@ -395,7 +397,7 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
     #[test]
     fn failures_are_grouped_and_the_shortest_is_shown() {
         let mut runs = runs();
-        runs[4].page = Some("cut-7.html".to_owned());
+        runs[4].html_report = Some("cut-7.html".to_owned());
         let text = failures(&runs, "out");
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "safety linearizability/stale-read in 2 runs of cut");

@@ -27,7 +27,7 @@ fn main() {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/porcheck/build.sh");
     let porcheck = PathBuf::from(printed(Command::new(build)));
     let logs = PathBuf::from(printed(Command::new(&porcheck).arg("-logs")));
-    let pages = std::env::temp_dir().join(format!("detsim-histories-{}", std::process::id()));
+    let reports = std::env::temp_dir().join(format!("detsim-histories-{}", std::process::id()));
     let mut ours_all = Duration::ZERO;
     let mut theirs_all = Duration::ZERO;
     let mut slowest = 0.0_f64;
@@ -36,7 +36,7 @@ fn main() {
         let mut theirs = Duration::MAX;
         for _ in 0..rounds {
             let check = ["check", "--out"].map(Path::new);
-            ours = ours.min(took(Command::new(&detsim).args(check).arg(&pages).arg(&path)));
+            ours = ours.min(took(Command::new(&detsim).args(check).arg(&reports).arg(&path)));
             theirs = theirs.min(took(Command::new(&porcheck).arg(&path)));
         }
         let ratio = ours.as_secs_f64() / theirs.as_secs_f64();
@@ -45,7 +45,7 @@ fn main() {
         (ours_all, theirs_all) = (ours_all + ours, theirs_all + theirs);
         slowest = slowest.max(ratio);
     }
-    let _ = fs::remove_dir_all(pages);
+    let _ = fs::remove_dir_all(reports);
     println!(
         "all            {:9.3} ms {:9.3} ms  at most x{slowest:.2}",
         ms(ours_all),

@@ -392,7 +392,7 @@ impl Report {
     }
 
     /// The HTML report, which shows the command line.
-    pub fn page(&self, command: &str) -> String {
+    pub fn html(&self, command: &str) -> String {
         let plots = html! {
             (plots::against_throughput(&self.subjects))
             (plots::of_requests(&self.subjects, Subject::title))
@@ -402,13 +402,13 @@ impl Report {
                 @for subject in &self.subjects {
                     h3 {
                         (subject.title())
-                        @if let Some(page) = &subject.page { " · " a href=(address(page)) { "the first run in detail" } }
+                        @if let Some(html_report) = &subject.html_report { " · " a href=(address(html_report)) { "the first run in detail" } }
                     }
                     (plots::over_time(subject))
                 }
             }
         };
-        self.layout().page(command, &plots)
+        self.layout().html(command, &plots)
     }
 
     /// The figures of every run, their medians, and the comparisons. `null` stands for a request

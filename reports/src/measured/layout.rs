@@ -55,7 +55,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The HTML report of a command line.
-    pub fn page(&self, command_line: &str, plots: &Markup) -> String {
+    pub fn html(&self, command_line: &str, plots: &Markup) -> String {
         let body = html! {
             header { h1 { "Benchmark" } (command(command_line)) }
             main {

@@ -1,5 +1,5 @@
-//! Compares real servers under the same loads, as a table, a page, CSV and JSON. Each figure is the
-//! median of the rounds; ratios are to the first server.
+//! Compares real servers under the same loads, as a table, a report, CSV and JSON. Each figure is
+//! the median of the rounds; ratios are to the first server.
 
 use std::time::Duration;
 
@@ -260,8 +260,8 @@ impl Report {
         table
     }
 
-    /// The page: a summary, then for each load all its figures and percentile curves.
-    pub fn page(&self, command: &str) -> String {
+    /// The report: a summary, then for each load all its figures and percentile curves.
+    pub fn html(&self, command: &str) -> String {
         let title = "detsim bench process";
         let ratios = self.ratios();
         let section = |(index, load): (usize, &Load)| {
@@ -325,11 +325,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_opens_with_the_servers_side_by_side_and_exports_have_every_round() {
+    fn the_report_opens_with_the_servers_side_by_side_and_exports_have_every_round() {
         let report = report(8);
-        let page = report.page("detsim");
-        assert!(page.find("230.0 ±17% (× 0.22)").unwrap() < page.find("<svg").unwrap());
-        assert!(page.matches("<polyline").count() == 2 && !page.contains("<other>"));
+        let html_report = report.html("detsim");
+        assert!(
+            html_report.find("230.0 ±17% (× 0.22)").unwrap() < html_report.find("<svg").unwrap()
+        );
+        assert!(html_report.matches("<polyline").count() == 2 && !html_report.contains("<other>"));
         assert_eq!(report.csv().lines().count(), 17);
         let json: Value = serde_json::from_str(&report.json()).unwrap();
         assert_eq!(json["loads"][0]["servers"][1]["figures"]["cpu_us"]["rounds"][7], 270.0);

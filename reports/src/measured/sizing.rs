@@ -257,7 +257,7 @@ impl Report {
     }
 
     /// The HTML report, with the distribution of each figure.
-    pub fn page(&self, command: &str) -> String {
+    pub fn html(&self, command: &str) -> String {
         let curves = |name: &str| {
             let samples = |subject: &Subject| {
                 Latencies::from_iter(subject.samples(name).into_iter().map(|sample| sample as u64))
@@ -274,7 +274,7 @@ impl Report {
                 details { summary { (name) } (curves) }
             }
         };
-        self.layout().page(command, &plots)
+        self.layout().html(command, &plots)
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn never_recovering_ranks_worst() {
         let text = report([(0, 1); 2]).text();
-        let page = report([(0, 1); 2]).page("detsim bench --outages");
+        let html_report = report([(0, 1); 2]).html("detsim bench --outages");
         let line = text.lines().find(|it| it.starts_with("write outage")).unwrap();
         assert!(
             Vec::from_iter(line.split_whitespace())
@@ -346,6 +346,6 @@ mod tests {
                 .ends_with("10 500ms 500ms to 510ms never"),
             "{line}"
         );
-        assert_eq!(page.matches("<polyline").count(), 2);
+        assert_eq!(html_report.matches("<polyline").count(), 2);
     }
 }

@@ -1,9 +1,9 @@
-//! The report of a nightly run, as text, Markdown, JSON, JUnit and a page. Each begins with what is
-//! new and what to do about it, and then shows the trends.
+//! The report of a nightly run, as text, Markdown, JSON, JUnit and a report. Each begins with what
+//! is new and what to do about it, and then shows the trends.
 
+mod html;
 mod machines;
 mod news;
-mod page;
 #[cfg(test)]
 mod tests;
 mod text;

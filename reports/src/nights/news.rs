@@ -104,7 +104,7 @@ impl<'a> Report<'a> {
             _ => format!("It was first seen in night {}.", history.first),
         };
         text += &match history.failure.runs {
-            0 if history.failure.page.is_none() => String::new(),
+            0 if history.failure.html_report.is_none() => String::new(),
             0 => " Tonight it showed only in a retry or a measurement.".to_owned(),
             failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
         };

@@ -160,7 +160,7 @@ fn a_blind_or_incomplete_night_is_red_in_every_report() {
     let mut nights = nights(&[&[]]);
     (nights[0].is_blind, nights[0].gaps) = (true, vec!["shard 2/2 is missing".to_owned()]);
     let report = report(&nights);
-    for text in [report.heading(), report.junit(), report.annotations(), report.page("")] {
+    for text in [report.heading(), report.junit(), report.annotations(), report.html("")] {
         assert!(text.contains(BLIND) && text.contains("shard 2/2 is missing"), "{text}");
     }
     assert_eq!(verdict(&nights), Verdict::Harness);
@@ -190,8 +190,8 @@ fn ci_reports_tell_red_from_muted_failures() {
 fn every_report_begins_with_the_failure_and_what_to_do_and_then_shows_trends() {
     let nights = nights(&[&[], &[("bug", 4)]]);
     let report = report(&nights);
-    let page = report.page("runs.html");
-    let body = page.split_once("<body>").unwrap().1.to_owned();
+    let html_report = report.html("runs.html");
+    let body = html_report.split_once("<body>").unwrap().1.to_owned();
     assert!(body.contains("<code>k</code> was &lt;lost&gt;") && !body.contains('`'), "{body}");
     let texts = [Format::Plain, Format::Markdown].map(|format| report.text(format));
     for text in texts.into_iter().chain([body]) {

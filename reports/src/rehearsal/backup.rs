@@ -12,7 +12,7 @@ use crate::render::table::{Column, Table};
 use detsim_record::Imported;
 use detsim_record::words::counted;
 
-/// How many prefixes the page lists.
+/// How many prefixes the report lists.
 const PREFIXES_MAX: usize = 20;
 
 /// What is wrong with a backup.

@@ -3,7 +3,7 @@
 
 mod backup;
 mod cluster;
-mod page;
+mod html;
 mod text;
 
 use std::time::Duration;
@@ -222,7 +222,7 @@ impl Outcome {
         [Failed, Undecided, Warning, Allowed, Passed, Skipped]
     };
 
-    /// Its word, and its class on a page.
+    /// Its word, and its class on a report.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Outcome::Skipped => ("skipped", "rest"),
@@ -291,7 +291,8 @@ impl Lost {
 #[allow(missing_docs)]
 pub struct Replay {
     pub scenario: String,
-    pub page: String,
+    #[serde(rename = "page")]
+    pub html_report: String,
     pub command: String,
 }
 

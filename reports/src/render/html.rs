@@ -17,7 +17,7 @@ pub const COPY: &str = include_str!("copy.js");
 /// A self-contained HTML document. Its content security policy forbids external resources. Control
 /// and invisible characters are shown as code points.
 pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
-    let page = html! {
+    let html_report = html! {
         (DOCTYPE)
         html lang="en" {
             head {
@@ -32,7 +32,7 @@ pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
         }
         "\n"
     };
-    replace_hidden(&page.0, |code| format!("\\u{{{code:x}}}"))
+    replace_hidden(&html_report.0, |code| format!("\\u{{{code:x}}}"))
 }
 
 /// One `script` element in which `sources` share a scope.
@@ -82,7 +82,7 @@ pub fn address(path: &str) -> String {
     address
 }
 
-/// Named figures, as in a page's header.
+/// Named figures, as in a report's header.
 pub fn measurements(measurements: &[(&str, String)]) -> Markup {
     html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
 }
@@ -94,7 +94,7 @@ pub fn prose(text: &str) -> Markup {
     } }
 }
 
-/// A command with a button that copies it. The page needs the script [`COPY`].
+/// A command with a button that copies it. The report needs the script [`COPY`].
 pub fn command(text: &str) -> Markup {
     html! { p.command { code { (text) } button type="button" { "copy" } } }
 }
@@ -118,16 +118,19 @@ mod tests {
 
     #[test]
     fn markup_and_bidi_controls_are_escaped() {
-        let page = document("<b a=\"\">&", "", &html! { p { "a\u{202e}b\u{0}\n" } });
-        assert!(page.contains("<title>&lt;b a=&quot;&quot;&gt;&amp;</title>"), "{page}");
-        assert!(page.contains("<p>a\\u{202e}b\\u{0}\n</p>"), "{page}");
+        let html_report = document("<b a=\"\">&", "", &html! { p { "a\u{202e}b\u{0}\n" } });
+        assert!(
+            html_report.contains("<title>&lt;b a=&quot;&quot;&gt;&amp;</title>"),
+            "{html_report}"
+        );
+        assert!(html_report.contains("<p>a\\u{202e}b\\u{0}\n</p>"), "{html_report}");
     }
 
     #[test]
     fn embedded_data_cannot_end_its_element_and_stays_json() {
         let data = "</script><!--\u{2028}\u{202e}\u{7f}";
-        let page = document("", "", &embedded("data", &data));
-        let (_, rest) = page.split_once("id=\"data\">").unwrap();
+        let html_report = document("", "", &embedded("data", &data));
+        let (_, rest) = html_report.split_once("id=\"data\">").unwrap();
         let (json, _) = rest.split_once('<').unwrap();
         assert_eq!(serde_json::from_str::<String>(json).unwrap(), data);
     }

@@ -127,7 +127,7 @@ fn colour(line: usize) -> String {
     format!("c{}", line % COLOURS)
 }
 
-/// The number of line colours in `page.css`.
+/// The number of line colours in `common.css`.
 const COLOURS: usize = 6;
 
 fn x(position: f64) -> f64 {

@@ -169,7 +169,7 @@ impl Table {
     }
 }
 
-/// A table that is wider than the page scrolls sideways, so that no word has to break.
+/// A table that is wider than the report scrolls sideways, so that no word has to break.
 impl Render for Table {
     fn render(&self) -> Markup {
         let span = self.columns.len();
@@ -202,7 +202,7 @@ impl Cell {
         Cell { markup: Some(markup), ..self }
     }
 
-    /// Links the cell to a file, if there is one. `path` is relative to the page.
+    /// Links the cell to a file, if there is one. `path` is relative to the report.
     #[must_use]
     pub fn link(self, path: Option<&str>) -> Cell {
         let Some(path) = path else { return self };

@@ -1,4 +1,4 @@
-//! A run's story: a summary of at most ten lines for an on-call engineer, shared by the page, the
+//! A run's story: a summary of at most ten lines for an on-call engineer, shared by the report, the
 //! terminal and other reports.
 //!
 //! Events are ranked by relevance to the primary finding: whether they involve its members, were in

@@ -1,5 +1,5 @@
 //! Describes scenarios in the HTML report of many runs. Each row of that report gets the scenario's
-//! description, and a link to a page with the scenario's text.
+//! description, and a link to a report with the scenario's text.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::STYLE;
 use crate::render::html::{address, document};
 
-/// The file name of the page of texts, beside the index.
+/// The file name of the report of texts, beside the index.
 pub const FILE: &str = "scenarios.html";
 
 /// The scenarios that were run.
@@ -27,7 +27,7 @@ pub struct Entry {
     pub description: String,
     /// The script.
     pub text: String,
-    /// The command that writes the page of one of its runs.
+    /// The command that writes the report of one of its runs.
     pub explain: String,
 }
 
@@ -38,20 +38,20 @@ pub struct Found {
     pub scenario: String,
     /// What happened, in one sentence.
     pub sentence: String,
-    /// The relative path of the run's page.
-    pub page: String,
+    /// The relative path of the run's report.
+    pub html_report: String,
 }
 
 impl Catalog {
-    /// The page of all texts.
-    pub fn page(&self) -> String {
+    /// The report of all texts.
+    pub fn html(&self) -> String {
         let body = html! {
             header { h1 { "Scenarios" } p { a href="index.html" { "Back to the runs" } } }
             main { @for (number, (name, entry)) in self.scenarios.iter().enumerate() {
                 section id={ "s" (number) } {
                     h2 { (name) }
                     pre.script { (entry.text) }
-                    p.command { "To get the page of a run: " code { (entry.explain) } }
+                    p.command { "To get the report of a run: " code { (entry.explain) } }
                 }
             } }
         };
@@ -68,7 +68,7 @@ impl Catalog {
         }
     }
 
-    /// The findings that scenarios expect, and how to get the page of any other run.
+    /// The findings that scenarios expect, and how to get the report of any other run.
     pub(super) fn demonstrations(&self) -> Markup {
         html! {
             @if !self.found.is_empty() {
@@ -77,13 +77,13 @@ impl Catalog {
                     p.rest { "Each of these scenarios passes only if its violation is found." }
                     @for found in &self.found {
                         p.explanation {
-                            a href=(address(&found.page)) { (found.scenario) } ": " (found.sentence)
+                            a href=(address(&found.html_report)) { (found.scenario) } ": " (found.sentence)
                         }
                     }
                 }
             }
             p.rest {
-                "A run that passed without a finding has no page until "
+                "A run that passed without a finding has no report until "
                 code { "detsim replay NAME --seed N --explain" } " writes it."
             }
         }

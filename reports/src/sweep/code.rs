@@ -1,4 +1,5 @@
-//! Reports of a real server's line coverage: for the terminal, the page, JSON and `go tool cover`.
+//! Reports of a real server's line coverage: for the terminal, the report, JSON and `go tool
+//! cover`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -96,7 +97,7 @@ pub fn profile(code: &CodeCoverage) -> String {
     text
 }
 
-/// The section of a page: each package, and in it each function, the least covered first.
+/// The section of a report: each package, and in it each function, the least covered first.
 pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
         let numbers = ["runs at least", "lines", "never executed"].map(Column::number);

@@ -26,7 +26,7 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 pub(crate) const STYLE: &str = concat!(
-    include_str!("../render/page.css"),
+    include_str!("../render/common.css"),
     include_str!("../render/verdict.css"),
     include_str!("sweep.css")
 );
@@ -39,12 +39,13 @@ const LISTED_MAX: usize = 25;
 /// The number of slowest runs listed.
 const SLOWEST: usize = 10;
 
-/// The page of many runs, ending with the sections in `last`. Links are the summaries' page paths.
+/// The report of many runs, ending with the sections in `last`. Links are the summaries' report
+/// paths.
 pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup) -> String {
     document(title, STYLE, &body(title, runs, catalog, &[], (&catalog.demonstrations(), last)))
 }
 
-/// The page body, with extra header `measurements`, and extra sections after the failures
+/// The report body, with extra header `measurements`, and extra sections after the failures
 /// (`second`) and at the end (`last`).
 fn body(
     title: &str,
@@ -140,7 +141,7 @@ fn failure(group: &Group<'_>) -> Markup {
             @if !shortest.last_output.is_empty() { pre { (shortest.last_output.join("\n")) } }
             @if let Some(small) = &shortest.small {
                 p.explanation {
-                    (small.verb()) " " a href=(address(&small.page)) { (small.needs) } ": "
+                    (small.verb()) " " a href=(address(&small.html_report)) { (small.needs) } ": "
                     a href=(address(&small.scenario)) { "scenario" }
                     @if small.is_unfinished {
                         ". Shrinking is unfinished; to continue: "
@@ -154,7 +155,7 @@ fn failure(group: &Group<'_>) -> Markup {
                 p.rest {
                     "and " (rest.len()) " more:"
                     @for run in rest.iter().take(200) {
-                        " " a href=[run.page.as_deref().map(address)] { (run.seed) }
+                        " " a href=[run.html_report.as_deref().map(address)] { (run.seed) }
                     }
                 }
             }
@@ -168,16 +169,16 @@ fn failed_runs(runs: &[&RunSummary]) -> Table {
     let numbers = ["seed", "operations", time.as_str()].map(Column::number);
     let mut table = Table::new(names.into_iter().chain(numbers));
     for run in runs {
-        let seed = Cell::from(run.seed.to_string()).link(run.page.as_deref());
+        let seed = Cell::from(run.seed.to_string()).link(run.html_report.as_deref());
         let simulated = seconds(run.simulated_ns, 1);
         table.row(cells![scenario(run), &run.world, seed, run.operations, simulated]);
     }
     table
 }
 
-/// A run's scenario, linked to the run's page if it has one.
+/// A run's scenario, linked to the run's report if it has one.
 fn scenario(run: &RunSummary) -> Cell {
-    Cell::from(test_title(&run.scenario)).class("name").link(run.page.as_deref())
+    Cell::from(test_title(&run.scenario)).class("name").link(run.html_report.as_deref())
 }
 
 fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
@@ -232,7 +233,7 @@ fn seeds(runs: &[&RunSummary], counts: &BTreeMap<Verdict, u64>) -> Markup {
                 }
             } @else {
                 @for run in runs {
-                    a class=(run.verdict.name()) href=[run.page.as_deref().map(address)]
+                    a class=(run.verdict.name()) href=[run.html_report.as_deref().map(address)]
                         title={ "seed " (run.seed) ": " (run.verdict.name()) } {}
                 }
             }
@@ -277,14 +278,14 @@ mod tests {
         let mut runs: Vec<RunSummary> =
             (1..=count).map(|seed| RunSummary { seed, ..RunSummary::of(&healthy()) }).collect();
         for seed in [7, 8] {
-            let page = Some(format!("partition/leader #{seed}.html"));
-            runs.push(RunSummary { seed, page, ..RunSummary::of(&stale_read()) });
+            let html_report = Some(format!("partition/leader #{seed}.html"));
+            runs.push(RunSummary { seed, html_report, ..RunSummary::of(&stale_read()) });
         }
         runs
     }
 
     #[test]
-    fn failures_are_grouped_with_links_to_their_pages() {
+    fn failures_are_grouped_with_links_to_their_reports() {
         let text = index("nightly", &runs(3), &Catalog::default(), &html! {});
         assert_eq!(text.matches("<article").count(), 1);
         assert!(text.contains("stale-read</h2><p class=\"what\">safety in 2 runs"));
@@ -303,7 +304,7 @@ mod tests {
         let catalog = Catalog { scenarios: [(run.scenario.clone(), entry)].into(), found: vec![] };
         let text = index("run", &[run], &catalog, &html! {});
         assert!(text.contains("Nothing &lt;breaks&gt;.") && text.contains("scenarios.html#s0"));
-        assert!(catalog.page().contains("id=\"s0\"") && catalog.page().contains("cluster n1"));
+        assert!(catalog.html().contains("id=\"s0\"") && catalog.html().contains("cluster n1"));
     }
 
     #[test]
@@ -316,8 +317,8 @@ mod tests {
     #[test]
     fn hostile_names_stay_text() {
         let scenario = "<img src=x onerror=alert(1)>\"".to_owned();
-        let page = Some("javascript:alert(1)\"".to_owned());
-        let run = RunSummary { scenario, page, ..RunSummary::of(&stale_read()) };
+        let html_report = Some("javascript:alert(1)\"".to_owned());
+        let run = RunSummary { scenario, html_report, ..RunSummary::of(&stale_read()) };
         let text = index("<script>", &[run], &Catalog::default(), &html! {});
         assert!(!text.contains("<img"));
         assert!(text.contains("<h1>&lt;script&gt;</h1>"));
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_says_when_no_run_failed() {
+    fn the_report_says_when_no_run_failed() {
         assert!(
             index("run", &[RunSummary::of(&healthy())], &Catalog::default(), &html! {})
                 .contains("No run failed.")

@@ -30,7 +30,7 @@ pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
     }
 }
 
-/// The matrix for a page.
+/// The matrix for a report.
 pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
     let numbers = (1..=states.len()).map(|number| Column::number(number.to_string()));
     let mut table = Table::new(["state", "meaning"].map(Column::text).into_iter().chain(numbers));

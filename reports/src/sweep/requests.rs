@@ -63,7 +63,7 @@ impl Reached {
         }
     }
 
-    /// The table for a page.
+    /// The table for a report.
     pub fn section(&self, table: &Table<'_>) -> Markup {
         let endings = table.endings.iter().map(|ending| Column::number(*ending));
         let mut shown = table::Table::new([Column::text("request")].into_iter().chain(endings));

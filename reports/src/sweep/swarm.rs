@@ -156,8 +156,8 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     line
 }
 
-/// The page of a sweep.
-pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
+/// The report of a sweep.
+pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut more = Vec::new();
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
     more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
@@ -330,8 +330,8 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_goals_features_and_failures() {
-        let text = page("detsim sweep", &runs(), &coverage()).replace("</td>", "");
+    fn the_report_has_goals_features_and_failures() {
+        let text = html("detsim sweep", &runs(), &coverage()).replace("</td>", "");
         assert!(text.contains(
             "<tr class=\"never\"><td class=\"name\">torn-tail<td>a tail was torn &lt;off&gt;"
         ));

@@ -139,7 +139,7 @@ const BANS: &[Ban] = &[
             "sim/judge/src/check/tests/script.rs",
             "sim/detsim/src/invariance.rs",
             // These show each event with its own text.
-            "reports/src/page/view.rs",
+            "reports/src/run_report/view.rs",
             "reports/src/story/bands.rs",
             "reports/src/story/events.rs",
             "reports/src/story/moments.rs",

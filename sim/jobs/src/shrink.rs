@@ -98,8 +98,8 @@ fn shrink_one(
     budget: Duration,
 ) -> Result<ShrunkRun, Usage> {
     let directory = &campaign.directory;
-    let page = run.page.as_deref().unwrap_or_default();
-    let name = page.strip_suffix(".html").unwrap_or(page);
+    let html_report = run.html_report.as_deref().unwrap_or_default();
+    let name = html_report.strip_suffix(".html").unwrap_or(html_report);
     let plan = directory.path().join(format!("{name}.plan"));
     let plan = context.library().one(&plan.to_string_lossy())?;
     let loaded = Loaded { name: run.scenario.clone(), ..plan };
@@ -117,12 +117,12 @@ fn shrink_one(
         explanation,
         consequences,
         scenario: format!("{name}-small.scenario"),
-        page: format!("{name}-small.html"),
+        html_report: format!("{name}-small.html"),
     };
     let command = command::line(["detsim", "replay", &small.scenario]);
     directory
         .put(&small.scenario, scenario_text(&loaded, &shrunk))
-        .and_then(|_| directory.put_run(&small.page, &shrunk.record, &command))
+        .and_then(|_| directory.put_run(&small.html_report, &shrunk.record, &command))
         .map_err(|error| Usage(format!("{}: {error}", shown(directory.path()))))?;
     Ok(small)
 }

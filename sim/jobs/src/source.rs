@@ -40,7 +40,7 @@ pub(crate) fn find(
     if is_record(path) {
         return Ok((named, Some(read_record(path)?)));
     }
-    // A report keeps a record beside its plan and its page. An edited plan is another run.
+    // A report keeps a record beside its plan and its report. An edited plan is another run.
     let beside = read_record(&path.with_extension("json")).ok();
     let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
     let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));

@@ -210,9 +210,9 @@ pub struct Subject {
     /// Why the first run that has failed says little about performance, or what it could not find.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The page of one of its runs, relative to the report's directory.
+    /// The HTML report of one of the runs, relative to the output directory.
     #[serde(skip)]
-    pub page: Option<String>,
+    pub html_report: Option<String>,
 }
 
 impl Subject {

@@ -108,9 +108,9 @@ pub enum LogLevel {
     Fatal,
 }
 
-/// The directory that holds the members' files of the run whose page is `page`.
-pub fn members_directory(page: &str) -> String {
-    format!("{}.members", page.strip_suffix(".html").unwrap_or(page))
+/// The directory that holds the members' files of the run whose report is `html_report`.
+pub fn members_directory(html_report: &str) -> String {
+    format!("{}.members", html_report.strip_suffix(".html").unwrap_or(html_report))
 }
 
 /// The name of a member's files: `STEM.log` is its log, `STEM/` holds its disks. Members have

@@ -132,9 +132,9 @@ pub struct Failure {
     pub needs: String,
     /// The replay command.
     pub command: String,
-    /// The path of its page, relative to that night's report.
-    #[serde(default)]
-    pub page: Option<String>,
+    /// The path of its report, relative to that night's report.
+    #[serde(default, rename = "page")]
+    pub html_report: Option<String>,
     /// The path of its bundle, relative to that night's report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
@@ -216,7 +216,7 @@ impl Failure {
             explanation,
             needs: String::new(),
             command,
-            page: None,
+            html_report: None,
             bundle: None,
             plan: String::new(),
             failing_seeds: 0,

@@ -86,8 +86,9 @@ pub struct RunSummary {
     pub operations: u64,
     /// The replay command.
     pub command: String,
-    /// Relative path of the run's page, if it has one.
-    pub page: Option<String>,
+    /// Relative path of the run's report, if it has one.
+    #[serde(rename = "page")]
+    pub html_report: Option<String>,
     /// The shrunk run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub small: Option<ShrunkRun>,
@@ -214,8 +215,9 @@ pub struct ShrunkRun {
     pub consequences: Vec<(String, u64)>,
     /// Relative path of its scenario.
     pub scenario: String,
-    /// Relative path of its page.
-    pub page: String,
+    /// Relative path of its report.
+    #[serde(rename = "page")]
+    pub html_report: String,
 }
 
 impl ShrunkRun {
@@ -235,7 +237,7 @@ pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap
 }
 
 impl RunSummary {
-    /// The summary of a run, with no page.
+    /// The summary of a run, with no report.
     pub fn of(run: &RunRecord) -> RunSummary {
         let (mut explanation, consequences, also) = match Diagnosis::of(run) {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
@@ -278,7 +280,7 @@ impl RunSummary {
             cpu_ns: run.cpu_ns,
             operations: run.operations,
             command: command::replay(run),
-            page: None,
+            html_report: None,
             small: None,
         }
     }

@@ -1,5 +1,5 @@
 //! Finds scenarios: in the nearest `scenarios` directory in or above the current directory, or else
-//! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or page,
+//! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or report,
 //! which contain its plan.
 //!
 //! A scenario's name is its top-level directory (its group) plus its file name without the
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use detsim_record::Build;
 use detsim_record::words::counted;
-use detsim_reports::page;
+use detsim_reports::run_report;
 use detsim_results::nights::GENERATED;
 use serde::Deserialize;
 
@@ -437,7 +437,7 @@ pub fn canonical(file: &str, text: &str, registry: Registry) -> Result<String, U
     Ok(parse(file, file, text, registry)?.0.text())
 }
 
-/// A script's text, or the plan in a record or page of a run.
+/// A script's text, or the plan in a record or report of a run.
 fn planned(path: &Path, text: String) -> Result<String, Usage> {
     #[derive(Deserialize)]
     struct Record {
@@ -448,7 +448,7 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
             let record: Option<Record> = serde_json::from_str(&text).ok();
             ("record", record.map(|record| record.plan))
         }
-        Some('<') => ("page", page::plan_of(&text)),
+        Some('<') => ("report", run_report::plan_of(&text)),
         _ => return Ok(text),
     };
     let plan = plan.filter(|plan| !plan.is_empty());

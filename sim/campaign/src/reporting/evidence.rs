@@ -7,28 +7,29 @@ use std::sync::Arc;
 
 use detsim_process::copy_directory;
 use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_directory};
-use detsim_reports::page;
+use detsim_reports::run_report;
 use detsim_results::run_summary::RunSummary;
 
 use super::output_directory::{OutputDirectory, write};
 use crate::Usage;
 use crate::paths::{is_same, shown};
 
-/// Writes the page of a run to `file`, and the members' files beside it. `command` replays the run.
+/// Writes the report of a run to `file`, and the members' files beside it. `command` replays the
+/// run.
 ///
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<()> {
+pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> io::Result<()> {
     // Nothing can lie beside a pipe or a terminal.
     let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
     let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
     if is_stream || record.evidence.logs.is_empty() {
-        return write(file, page::page_with(record, command));
+        return write(file, run_report::html_with_command(record, command));
     }
     let target = destination(file, record);
     let name = target.file_name().unwrap_or_default().to_string_lossy();
-    write(file, page::page_beside(record, command, Some(&name)))?;
+    write(file, run_report::html_with_files(record, command, Some(&name)))?;
     match &record.evidence.directory {
         Some(directory) if is_same(directory.path(), &target) => Ok(()),
         Some(directory) if directory.path().exists() => copy_directory(directory.path(), &target),
@@ -52,7 +53,7 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the only run of a command in its directory. Returns the path of its page, for display.
+/// Keeps the only run of a command in its directory. Returns the path of its report, for display.
 ///
 /// # Errors
 ///
@@ -77,20 +78,20 @@ pub fn find_beside(file: &Path, record: &mut RunRecord) {
     }
 }
 
-/// The usual directory of the members' files for a page.
-pub fn beside(page: &Path) -> PathBuf {
-    members_directory(&page.to_string_lossy()).into()
+/// The usual directory of the members' files for a report.
+pub fn beside(html_report: &Path) -> PathBuf {
+    members_directory(&html_report.to_string_lossy()).into()
 }
 
-/// The usual directory, or a numbered one if that is taken. The logs of a page that is being
+/// The usual directory, or a numbered one if that is taken. The logs of a report that is being
 /// replaced are replaced with it, but never another run's data directories, which nothing could
 /// make again.
-fn destination(page: &Path, record: &RunRecord) -> PathBuf {
-    let usual = beside(page);
+fn destination(html_report: &Path, record: &RunRecord) -> PathBuf {
+    let usual = beside(html_report);
     let own = record.evidence.directory.as_ref();
     let is_free = |path: &PathBuf| {
         !path.exists()
-            || page.exists() && !holds_disks(path)
+            || html_report.exists() && !holds_disks(path)
             || own.is_some_and(|own| is_same(own.path(), path))
     };
     let numbered = (2..).map(|number| usual.with_extension(format!("members-{number}")));

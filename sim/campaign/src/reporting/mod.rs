@@ -1,4 +1,4 @@
-//! The files that commands leave: output directories, with the pages and logs of runs.
+//! The files that commands leave: output directories, with the reports and logs of runs.
 
 pub mod evidence;
 pub mod output_directory;

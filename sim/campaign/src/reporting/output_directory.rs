@@ -24,7 +24,7 @@ use crate::Usage;
 use crate::paths::shown;
 use crate::workers::lock;
 
-/// The number of runs per failure whose records and pages are kept regardless of length.
+/// The number of runs per failure whose records and reports are kept regardless of length.
 const ALIKE: u32 = 10;
 /// The link to the newest of a command's directories.
 const LATEST: &str = "latest";
@@ -154,14 +154,14 @@ impl OutputDirectory {
         Ok(path)
     }
 
-    /// Writes the page of a run, with its members' files beside it, and returns its path.
+    /// Writes the report of a run, with its members' files beside it, and returns its path.
     ///
     /// # Errors
     ///
     /// If a file cannot be written.
     pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> io::Result<PathBuf> {
         let path = self.directory.join(name);
-        evidence::write_page(&path, record, command)?;
+        evidence::write_report(&path, record, command)?;
         self.link();
         Ok(path)
     }
@@ -204,7 +204,7 @@ impl OutputDirectory {
         names.find(|name| lock(&self.names).insert(name.clone())).expect("numbers do not end")
     }
 
-    /// Saves a failed run under `name`. If a page is written, its path is stored in `summary`.
+    /// Saves a failed run under `name`. If a report is written, its path is stored in `summary`.
     ///
     /// # Errors
     ///
@@ -215,8 +215,8 @@ impl OutputDirectory {
         let (count, fewest) = lock(&self.kept).get(&alike).copied().unwrap_or((0, u64::MAX));
         if count >= ALIKE && record.operations >= fewest {
             if record.evidence.directory.is_some() {
-                let page = self.directory.join(format!("{name}.html"));
-                evidence::write_logs(&evidence::beside(&page), record)?;
+                let html_report = self.directory.join(format!("{name}.html"));
+                evidence::write_logs(&evidence::beside(&html_report), record)?;
             }
             return Ok(());
         }
@@ -224,7 +224,7 @@ impl OutputDirectory {
         self.put(&format!("{name}.json"), record.to_json())?;
         let file = format!("{name}.html");
         self.put_run(&file, record, &summary.command)?;
-        summary.page = Some(file);
+        summary.html_report = Some(file);
         Ok(())
     }
 
@@ -239,7 +239,7 @@ impl OutputDirectory {
         catalog: &Catalog,
         sections: &Markup,
     ) -> io::Result<PathBuf> {
-        self.put(catalog::FILE, catalog.page())?;
+        self.put(catalog::FILE, catalog.html())?;
         self.put("index.html", sweep::index("detsim run", runs, catalog, sections))
     }
 }

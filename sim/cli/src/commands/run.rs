@@ -161,12 +161,16 @@ fn print(done: &Runs, how: &RunArgs) {
 fn print_demonstrations(done: &Runs, directory: &str) {
     if done.is_long() && !done.demonstrations.is_empty() {
         let scenarios = counted(done.demonstrations.len(), "scenarios");
-        println!("{scenarios} passed by causing a violation on purpose; the report has the pages");
+        println!(
+            "{scenarios} passed by causing a violation on purpose; the report links to each run"
+        );
         return;
     }
-    for (name, Demonstration { signature, sentence, page, command, .. }) in &done.demonstrations {
+    for (name, Demonstration { signature, sentence, html_report, command, .. }) in
+        &done.demonstrations
+    {
         println!("\n{name} passed because it causes {signature} on purpose");
-        println!("  {sentence}\n  {directory}/{page}\n  {command}");
+        println!("  {sentence}\n  {directory}/{html_report}\n  {command}");
     }
 }
 

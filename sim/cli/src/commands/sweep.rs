@@ -347,8 +347,8 @@ fn print_night(nights: &Nights, format: &FormatArgs) -> u8 {
         if std::env::var_os("GITHUB_ACTIONS").is_some() && nights.shard.is_none() {
             print!("{}", report.annotations());
         }
-        let page = output::index(&nights.conclusion).unwrap_or_default();
-        println!("{}\n{page}", report.text(Format::Plain));
+        let html_report = output::index(&nights.conclusion).unwrap_or_default();
+        println!("{}\n{html_report}", report.text(Format::Plain));
     }
     format.finish(&nights.conclusion, || report.junit())
 }

@@ -56,8 +56,12 @@ pub fn screen(program: &str, done: &Runs) -> Option<String> {
             }
             None => "  passed: no checker found a violation\n".to_owned(),
         };
-        let _ =
-            writeln!(text, "\n{}{verdict}  {directory}/{}", wrap("", story), run.page.as_ref()?);
+        let _ = writeln!(
+            text,
+            "\n{}{verdict}  {directory}/{}",
+            wrap("", story),
+            run.html_report.as_ref()?
+        );
     }
     let (name, _) = ACCIDENTS[0];
     let _ = writeln!(text, "\nRead a scenario:    {program} show {name}");

@@ -1,15 +1,15 @@
-// Loads each of `pages` in a frame of each of `widths`, in turn, and lists what the probe posts.
+// Loads each of `reports` in a frame of each of `widths`, in turn, and lists what the probe posts.
 (async () => {
   const lines = [];
-  for (const page of pages) {
+  for (const html_report of reports) {
     for (const width of widths) {
       const frame = document.createElement("iframe");
-      Object.assign(frame, { width, height: 900, src: `${page}.html` });
+      Object.assign(frame, { width, height: 900, src: `${html_report}.html` });
       const posted = new Promise((resolve) => addEventListener("message", resolve, { once: true }));
       document.body.append(frame);
       const { data: defects } = await posted;
       frame.remove();
-      lines.push(...defects.map((defect) => `${page} at ${width} px: ${defect}`));
+      lines.push(...defects.map((defect) => `${html_report} at ${width} px: ${defect}`));
     }
   }
   document.body.textContent = `BEGIN\n${lines.map((line) => `${line}\n`).join("")}END`;

@@ -1,6 +1,6 @@
 //! Tests every kind of HTML report in headless Chromium, at desktop and phone widths.
 //!
-//! A copy of each page gets `probe.js`, which reports script errors, text that overlaps or breaks
+//! A copy of each report gets `probe.js`, which reports script errors, text that overlaps or breaks
 //! inside a word, and findings that do not select their operations when clicked. `frames.js` loads
 //! the copies in one browser. It is `chromium`, unless `DETSIM_CHROMIUM` names another.
 
@@ -36,11 +36,11 @@ const ELLE: &str = "{:process 0 :type :invoke :f :txn :value [[:append 1 1]]}\n\
     {:process 1 :type :invoke :f :txn :value [[:r 1 nil]]}\n\
     {:process 1 :type :ok :f :txn :value [[:r 1 []]]}\n";
 
-/// Pages, and the browser that will load them.
+/// Reports, and the browser that will load them.
 struct Browser {
     program: OsString,
     workdir: Workdir,
-    pages: Vec<String>,
+    reports: Vec<String>,
 }
 
 impl Browser {
@@ -56,34 +56,34 @@ impl Browser {
         ] {
             std::fs::write(workdir.0.join(name), content).unwrap();
         }
-        Browser { program, workdir, pages: Vec::new() }
+        Browser { program, workdir, reports: Vec::new() }
     }
 
-    /// Runs `detsim` with the arguments in `line`, and returns the first page that it wrote: its
+    /// Runs `detsim` with the arguments in `line`, and returns the first report that it wrote: its
     /// index, if it has one.
-    fn page_of(&self, name: &str, line: &str) -> String {
+    fn report_of(&self, name: &str, line: &str) -> String {
         let out = self.workdir.0.join(format!("out-{name}"));
         let output = self.workdir.detsim(&[]).args(line.split(' ')).arg("--out").arg(&out).output();
         let printed = text(&output.unwrap().stderr);
         let files = std::fs::read_dir(&out).into_iter().flatten().map(|it| it.unwrap().path());
-        let pages = files.filter(|path| path.extension().is_some_and(|it| it == "html"));
-        let page = pages.min_by_key(|path| (!path.ends_with("index.html"), path.clone()));
-        std::fs::read_to_string(page.unwrap_or(out))
-            .unwrap_or_else(|error| panic!("`{line}` wrote no page: {error}\n{printed}"))
+        let reports = files.filter(|path| path.extension().is_some_and(|it| it == "html"));
+        let html_report = reports.min_by_key(|path| (!path.ends_with("index.html"), path.clone()));
+        std::fs::read_to_string(html_report.unwrap_or(out))
+            .unwrap_or_else(|error| panic!("`{line}` wrote no report: {error}\n{printed}"))
     }
 
-    fn add(&mut self, name: &str, page: &str) {
+    fn add(&mut self, name: &str, html_report: &str) {
         let probe = format!("<script>{}</script><title>", include_str!("probe.js"));
         let file = self.workdir.0.join(format!("{name}.html"));
-        std::fs::write(file, page.replacen("<title>", &probe, 1)).unwrap();
-        self.pages.push(name.to_owned());
+        std::fs::write(file, html_report.replacen("<title>", &probe, 1)).unwrap();
+        self.reports.push(name.to_owned());
     }
 
-    /// The defects of all pages: `run at 400 px: overlap: "a" and "b"`.
+    /// The defects of all reports: `run at 400 px: overlap: "a" and "b"`.
     fn defects(&self) -> Vec<String> {
         let frames = self.workdir.0.join("frames.html");
         let script = include_str!("frames.js");
-        let script = format!("const pages = {:?}, widths = {WIDTHS:?};\n{script}", self.pages);
+        let script = format!("const reports = {:?}, widths = {WIDTHS:?};\n{script}", self.reports);
         std::fs::write(&frames, format!("<body><script>{script}</script>")).unwrap();
         let output = Command::new(&self.program)
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
@@ -96,13 +96,13 @@ impl Browser {
             .expect("chromium is installed, or DETSIM_CHROMIUM names a program");
         let dom = text(&output.stdout);
         let listed = dom.split_once("<body>BEGIN\n").and_then(|(_, it)| it.rsplit_once("END"));
-        let (listed, _) =
-            listed.unwrap_or_else(|| panic!("a page did not load: {dom}{}", text(&output.stderr)));
+        let (listed, _) = listed
+            .unwrap_or_else(|| panic!("a report did not load: {dom}{}", text(&output.stderr)));
         listed.lines().map(str::to_owned).collect()
     }
 }
 
-/// The page of `bench process`, from made-up measurements: real ones need servers and minutes.
+/// The report of `bench process`, from made-up measurements: real ones need servers and minutes.
 fn servers() -> String {
     let round = |scale: u64| Round {
         latencies: (1..=1_000).map(|call| scale * (40_000 + call * call)).collect(),
@@ -119,13 +119,13 @@ fn servers() -> String {
     };
     let loads = ["get, serializable", "put, seen by 100 watchers"].map(load).to_vec();
     let report = Report { servers: vec!["etcd".to_owned(), "detcd".to_owned()], loads };
-    report.page("detsim bench process --server etcd=/usr/local/bin/etcd --server detcd=./detcd")
+    report.html("detsim bench process --server etcd=/usr/local/bin/etcd --server detcd=./detcd")
 }
 
 #[test]
-#[ignore = "needs Chromium: .ci/full pages"]
-fn every_kind_of_page_is_legible_and_works() {
-    let mut browser = Browser::new("pages");
+#[ignore = "needs Chromium: .ci/full html-reports"]
+fn every_kind_of_report_is_legible_and_works() {
+    let mut browser = Browser::new("reports");
     unpack(&browser.workdir, "porcupine");
     unpack(&browser.workdir, "robustness-3.6");
     let snapshot = "/../../tests/fixtures/database/3.6/snapshot.db";
@@ -157,8 +157,8 @@ fn every_kind_of_page_is_legible_and_works() {
             &format!("rehearse --backup snapshot.db --only backup,quota --server {server}"),
         ),
     ] {
-        let page = browser.page_of(name, line);
-        browser.add(name, &page);
+        let html_report = browser.report_of(name, line);
+        browser.add(name, &html_report);
     }
     // The last of 60 nights has a regression, a broken limit, and a plot of each figure.
     for night in 1..=60 {
@@ -169,11 +169,11 @@ fn every_kind_of_page_is_legible_and_works() {
         );
         browser.workdir.write("load.scenario", &scenario);
         let name = format!("night-{night}");
-        let page =
-            browser.page_of(&name, "nightly load.scenario --seeds 1 --shrink 0s --archive long");
-        assert!(!page.split_once("<main>").unwrap().1.contains('`'), "{page}");
+        let html_report =
+            browser.report_of(&name, "nightly load.scenario --seeds 1 --shrink 0s --archive long");
+        assert!(!html_report.split_once("<main>").unwrap().1.contains('`'), "{html_report}");
         if [1, 60].contains(&night) {
-            browser.add(&name, &page);
+            browser.add(&name, &html_report);
         }
     }
     browser.add("bench-process", &servers());
@@ -182,10 +182,10 @@ fn every_kind_of_page_is_legible_and_works() {
 }
 
 #[test]
-#[ignore = "needs Chromium: .ci/full pages"]
+#[ignore = "needs Chromium: .ci/full html-reports"]
 fn the_probe_finds_each_planted_defect() {
-    let mut browser = Browser::new("planted-pages");
-    let page = browser.page_of("failure", "explain wipe.scenario --seed 1");
+    let mut browser = Browser::new("planted-reports");
+    let html_report = browser.report_of("failure", "explain wipe.scenario --seed 1");
     let style = |rules: &str| ("</style>", format!("{rules}</style>"));
     let script = |sound, broken: &str| (sound, broken.to_owned());
     let planted = [
@@ -195,10 +195,10 @@ fn the_probe_finds_each_planted_defect() {
         ("broken word", style("h1 { width: 4ch; overflow-wrap: anywhere; }")),
         ("selection", script("    showFinding(place);\n", "")),
     ];
-    browser.add("sound", &page);
+    browser.add("sound", &html_report);
     for (number, (_, (sound, broken))) in planted.iter().enumerate() {
-        assert!(page.contains(sound), "the page has no `{sound}`");
-        browser.add(&format!("planted-{number}"), &page.replacen(sound, broken, 1));
+        assert!(html_report.contains(sound), "the report has no `{sound}`");
+        browser.add(&format!("planted-{number}"), &html_report.replacen(sound, broken, 1));
     }
     let defects = browser.defects();
     let has = |prefix: &str| defects.iter().any(|defect| defect.starts_with(prefix));

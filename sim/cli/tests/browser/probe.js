@@ -1,4 +1,4 @@
-// Runs before the scripts of a page that is loaded in a frame, and posts its defects to the parent:
+// Runs before the scripts of a report that is loaded in a frame, and posts its defects to the parent:
 // script errors, text that overlaps or breaks inside a word, and findings that select nothing.
 (() => {
   const defects = new Set();
@@ -88,7 +88,7 @@
       if (wraps(lines)) findBrokenWords(node);
       boxes.push(...lines.map((it) => ({ node, text: node.data, ...clipped(it, node.parentElement) })));
     }
-    if (boxes.length === 0) report("empty", "the page has no text");
+    if (boxes.length === 0) report("empty", "the report has no text");
     findOverlaps(boxes, 4);
     for (const texts of painted.values()) findOverlaps(texts, 1);
     if (document.getElementById("lanes") && ![...painted.values()].some((it) => it.length > 1)) {
@@ -102,7 +102,7 @@
 
   async function clickFindings() {
     for (const finding of [...document.querySelectorAll("details.finding")].reverse()) {
-      // The page opens with a finding selected, so something else has to be selected first.
+      // The report opens with a finding selected, so something else has to be selected first.
       location.hash = "#op-0";
       dispatchEvent(new HashChangeEvent("hashchange"));
       await settled();

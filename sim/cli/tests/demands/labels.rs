@@ -8,7 +8,7 @@ use detsim_record::{Label, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
 use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::Catalog;
-use detsim_reports::{Markup, junit, page, story, sweep};
+use detsim_reports::{Markup, junit, run_report, story, sweep};
 use detsim_results::nights::Night;
 use detsim_results::run_summary::{RunSummary, json_line};
 use detsim_results::tally::Tally;
@@ -43,7 +43,7 @@ fn a_run_names_its_defect_and_the_release_with_the_fix() {
     for (run, word) in [(labelled(1, false), "failed because of"), (labelled(1, true), "accepted")]
     {
         assert_has(&json_line(&run, ""), &FACTS);
-        for text in [story::render(&run, story::Detail::Brief), page::page(&run)] {
+        for text in [story::render(&run, story::Detail::Brief), run_report::html(&run)] {
             assert_has(&text, &FACTS);
             assert_has(&text, &[&format!("{word} known defect 20418")]);
             assert!(!text.contains("No checker found"));
@@ -62,7 +62,7 @@ fn every_summary_counts_accepted_runs_by_defect() {
         sweep::index("", &runs, &Catalog::default(), &Markup::default()),
         junit::xml(&runs),
         night.text(Format::Markdown),
-        night.page(""),
+        night.html(""),
         night.junit(),
     ] {
         assert_has(&text, &FACTS);

@@ -8,7 +8,7 @@ use super::{Workdir, text};
 const COLLISION: &str = "bootstrap/token-collision-peer-hidden";
 
 #[test]
-fn the_first_output_has_four_accidents_with_verdicts_and_pages_on_one_screen() {
+fn the_first_output_has_four_accidents_with_verdicts_and_reports_on_one_screen() {
     let workdir = Workdir::new("tour");
     let output = workdir.detsim(&[]).arg0("target/debug/detsim").output().unwrap();
     let printed = text(&output.stdout);
@@ -84,15 +84,15 @@ fn a_run_that_passes_with_lost_writes_first_says_why() {
 }
 
 #[test]
-fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
+fn a_scenario_that_expects_a_finding_says_it_and_writes_one_report() {
     let workdir = Workdir::new("demonstration");
     // The user's own scenarios do not hide the shipped ones.
     std::fs::create_dir(workdir.0.join("scenarios")).unwrap();
     let output = workdir.run(&["run", COLLISION, "--seeds", "1..2", "--out", "it"]);
     let printed = text(&output.stdout);
     assert!(output.status.success() && printed.contains(" on purpose\n"), "{printed}");
-    let page = format!("it/{COLLISION}-1.html");
-    assert!(printed.contains(&page) && workdir.0.join(page).is_file(), "{printed}");
+    let html_report = format!("it/{COLLISION}-1.html");
+    assert!(printed.contains(&html_report) && workdir.0.join(html_report).is_file(), "{printed}");
 }
 
 #[test]

@@ -25,17 +25,20 @@ fn read(workdir: &Workdir, file: &str) -> String {
     text(&std::fs::read(workdir.0.join(file)).unwrap_or_else(|error| panic!("{file}: {error}")))
 }
 
-/// Both processes of the member are in its log, and the page shows and links it.
+/// Both processes of the member are in its log, and the report shows and links it.
 fn check_logs(workdir: &Workdir, stem: &str) {
     let log = read(workdir, &format!("{stem}.members/n1.log"));
     assert_eq!(log.matches("\"starting an etcd server\"").count(), 2, "{log}");
     assert_eq!(log.matches(" became leader at term 2").count(), 2, "{log}");
-    let page = read(workdir, &format!("{stem}.html"));
-    assert!(page.contains("n1 became leader at term 2") && page.contains(".members/n1.log\""));
+    let html_report = read(workdir, &format!("{stem}.html"));
+    assert!(
+        html_report.contains("n1 became leader at term 2")
+            && html_report.contains(".members/n1.log\"")
+    );
 }
 
 #[test]
-fn simulated_members_keep_their_logs_beside_every_page() {
+fn simulated_members_keep_their_logs_beside_every_report() {
     let workdir = workdir("simulated-logs");
     workdir.run(&["run", "lost.scenario", "--seed", "1", "--out", "out", "--shrink", "0s"]);
     check_logs(&workdir, "out/lost-1");
@@ -78,7 +81,7 @@ fn check_real(name: &str, program: &Path) {
     };
     assert!(has_value("disk-1-before-wipe") && !has_value("disk"));
 
-    // A page that is written over this one does not take the data directories with it.
+    // A report that is written over this one does not take the data directories with it.
     workdir.run(&["replay", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
     assert!(workdir.0.join("out/lost-1.members-2/n1.log").exists());
     assert!(has_value("disk-1-before-wipe"));

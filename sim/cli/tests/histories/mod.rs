@@ -103,12 +103,13 @@ fn the_output_says_what_a_verdict_depends_on() {
     }
 }
 
-/// Checks a history that is not linearizable. Returns the data of its page, and the page up to it.
-fn page(workdir: &Workdir, history: &Path) -> (serde_json::Value, String) {
+/// Checks a history that is not linearizable. Returns the data of its report, and the report up to
+/// it.
+fn html(workdir: &Workdir, history: &Path) -> (serde_json::Value, String) {
     let printed = text(&workdir.detsim(&["check"]).arg(history).output().unwrap().stdout);
-    let file = printed.lines().find(|line| line.ends_with(".html")).expect("it names a page");
-    let page = std::fs::read_to_string(workdir.0.join(file)).unwrap();
-    let (markup, rest) = page.split_once("id=\"run\">").unwrap();
+    let file = printed.lines().find(|line| line.ends_with(".html")).expect("it names a report");
+    let html_report = std::fs::read_to_string(workdir.0.join(file)).unwrap();
+    let (markup, rest) = html_report.split_once("id=\"run\">").unwrap();
     for invented in ["seed", "is down", "simulated", "What happened", "<h2>Plan", ">#"] {
         assert!(!markup.contains(invented), "{}: {invented}", history.display());
     }
@@ -122,7 +123,7 @@ fn page(workdir: &Workdir, history: &Path) -> (serde_json::Value, String) {
     (data, markup.to_owned())
 }
 
-/// The operations of a page's longest order, and the one that breaks it.
+/// The operations of a report's longest order, and the one that breaks it.
 fn order(data: &serde_json::Value) -> (Vec<usize>, usize) {
     let order = &data["order"];
     assert_eq!(order["is_proven"], true, "{order}");
@@ -131,7 +132,7 @@ fn order(data: &serde_json::Value) -> (Vec<usize>, usize) {
 }
 
 #[test]
-fn the_order_on_a_page_respects_real_time_and_reaches_the_blocked_operation() {
+fn the_order_on_a_report_respects_real_time_and_reaches_the_blocked_operation() {
     let workdir = Workdir::new("orders");
     unpack(&workdir, "porcupine");
     unpack(&workdir, "robustness-3.6");
@@ -141,7 +142,7 @@ fn the_order_on_a_page_respects_real_time_and_reaches_the_blocked_operation() {
         "etcd/old-read-value-1",
         "kubernetes/write-revision-1",
     ] {
-        let (data, markup) = page(&workdir, Path::new(history));
+        let (data, markup) = html(&workdir, Path::new(history));
         assert!(markup.contains("<rect class=\"blocked\""), "{history}");
         let (placed, blocked) = order(&data);
         let time = |of: &str, op: usize| data["ops"][of][op].as_u64().unwrap_or(u64::MAX);
@@ -174,7 +175,7 @@ fn the_longest_order_of_registers_lists_and_sets_ends_at_the_stale_read() {
         let operations = writes.into_iter().chain([stale]);
         let history: String = operations.map(|it| event("invoke", it) + &event("ok", it)).collect();
         std::fs::write(workdir.0.join("history.edn"), history).unwrap();
-        let (data, markup) = page(&workdir, Path::new("history.edn"));
+        let (data, markup) = html(&workdir, Path::new("history.edn"));
         assert_eq!(order(&data), (vec![0, 1, 2], 3), "{stale}");
         assert_eq!(data["members"], serde_json::json!([]));
         assert!(data["has_keys"] == false && data["is_timed"] == false);

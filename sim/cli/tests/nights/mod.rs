@@ -161,8 +161,8 @@ fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
         }
         assert_eq!(lines.len(), parts.len(), "{printed}");
         assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{printed}");
-        let page = workdir.read(&format!("{night}/index.html"));
-        assert_eq!(page.contains("did not test itself"), !detsim::HAS_PLANTED_DEFECTS);
+        let html_report = workdir.read(&format!("{night}/index.html"));
+        assert_eq!(html_report.contains("did not test itself"), !detsim::HAS_PLANTED_DEFECTS);
     }
 }
 
@@ -179,7 +179,7 @@ fn a_night_prints_the_remarks_of_its_readers_scenarios_and_counts_the_others() {
     let printed = night.text(Format::Plain);
     assert!(printed.contains("by mistake") && !printed.contains("by chance"), "{printed}");
     assert!(printed.contains("2 notes under \"What was left out\""), "{printed}");
-    for report in [night.text(Format::Markdown), night.page("")] {
+    for report in [night.text(Format::Markdown), night.html("")] {
         let (_, notes) = report.rsplit_once("What was left out").unwrap();
         assert!(notes.contains("by chance") && notes.contains("not drawn"), "{notes}");
     }

@@ -19,8 +19,8 @@ pub fn detcd() -> String {
 struct Done {
     code: Option<i32>,
     printed: String,
-    /// The page of the last rehearsal.
-    page: String,
+    /// The report of the last rehearsal.
+    html_report: String,
 }
 
 impl Done {
@@ -28,12 +28,13 @@ impl Done {
     fn of(workdir: &Workdir, line: &str) -> Done {
         let words: Vec<String> = line.split(' ').map(|it| it.replace('@', FIXTURES)).collect();
         let output = workdir.run(&words.iter().map(String::as_str).collect::<Vec<_>>());
-        let page = std::fs::read_to_string(workdir.0.join("detsim-out/rehearse/latest/index.html"));
+        let html_report =
+            std::fs::read_to_string(workdir.0.join("detsim-out/rehearse/latest/index.html"));
         let printed = text(&output.stdout) + &text(&output.stderr);
         let is_rehearsal = words[0] == "rehearse" && output.status.code() != Some(2);
         let shown = printed.lines().filter(|line| !line.contains("runs/s")).count();
         assert!(!is_rehearsal || shown <= 25, "{printed}");
-        Done { code: output.status.code(), printed, page: page.unwrap_or_default() }
+        Done { code: output.status.code(), printed, html_report: html_report.unwrap_or_default() }
     }
 
     #[track_caller]
@@ -64,7 +65,10 @@ fn a_unit_that_stays_new_loses_data_and_the_advised_change_is_tested() {
     let done = Done::of(&workdir, &format!("{line} --junit j.xml"));
     let advice = "Keep etcd from starting with an empty data directory";
     done.assert(1, &["failed    second-cluster", "writes were lost", advice, "that fixes it"]);
-    assert!(done.page.contains(advice) && done.page.contains("second-cluster-patch1-1.html"));
+    assert!(
+        done.html_report.contains(advice)
+            && done.html_report.contains("second-cluster-patch1-1.html")
+    );
     let junit = std::fs::read_to_string(workdir.0.join("j.xml")).unwrap();
     assert!(junit.contains("tests=\"3\" failures=\"1\""), "{junit}");
     let replay = "replay detsim-out/rehearse/1/second-cluster.scenario --seed 1";
@@ -221,7 +225,7 @@ fn a_backup_belongs_to_no_cluster_that_was_founded_on_empty_disks() {
 }
 
 #[test]
-fn a_bad_backup_has_its_own_exit_code_and_a_page() {
+fn a_bad_backup_has_its_own_exit_code_and_a_report() {
     let workdir = Workdir::new("rehearse-bad");
     let snapshot = std::fs::read(format!("{FIXTURES}/database/3.6/snapshot.db")).unwrap();
     write(&workdir, "cut.db", &snapshot[..snapshot.len() / 2]);
@@ -231,7 +235,7 @@ fn a_bad_backup_has_its_own_exit_code_and_a_page() {
         let done = restore(&workdir, backup);
         let verdict = format!("not usable: {flaw}: ");
         done.assert(8, &[&verdict]);
-        assert!(done.page.contains(&verdict));
+        assert!(done.html_report.contains(&verdict));
     }
     restore(&workdir, "typo.db").assert(2, &["typo.db: "]);
 }

@@ -40,7 +40,7 @@ fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
 
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
-fn the_page_of_a_hang_has_goroutines() {
+fn the_report_of_a_hang_has_goroutines() {
     let (workdir, world) = failed_in_the_sandbox("hang");
     let text = "option without-exemption=paused\ncluster n1\nstart all\nwait 12s\npause n1\n\
                 get k timeout=8s; expect any\ncheck all\n";

@@ -60,12 +60,12 @@ pub struct Rendered {
 fn conclude<R>(
     campaign: &Campaign,
     report: R,
-    page: String,
+    html_report: String,
     rendered: Rendered,
     cases: Vec<RunSummary>,
 ) -> Measured<R> {
     let directory = &campaign.directory;
-    directory.note(directory.put("index.html", page));
+    directory.note(directory.put("index.html", html_report));
     directory.note(directory.put("figures.json", &rendered.json));
     let worst = cases.iter().map(|case| case.verdict).max();
     let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));

@@ -277,10 +277,10 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
         let why = "The cluster does not keep up with the load.".to_owned();
         summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
     }
-    let page = report.page(&context.command_line);
+    let html_report = report.html(&context.command_line);
     let rendered =
         Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
-    Ok(conclude(&campaign, report, page, rendered, summaries))
+    Ok(conclude(&campaign, report, html_report, rendered, summaries))
 }
 
 #[cfg(test)]

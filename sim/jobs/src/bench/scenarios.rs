@@ -33,8 +33,8 @@ use super::{
 };
 use crate::cases::own_case;
 
-/// A run with more operations gets no page of its own, because no browser would show that.
-const PAGE_OPERATIONS_MAX: u64 = 50_000;
+/// A run with more operations gets no report of its own, because no browser would show that.
+const REPORT_OPERATIONS_MAX: u64 = 50_000;
 
 const BUSY: &str =
     "detsim's own clients used more than half a core, and may have limited the load.";
@@ -233,22 +233,22 @@ fn stem(scenario: &str) -> String {
     })
 }
 
-/// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
+/// Saves a run that has failed, or the report of one that is to be shown. Returns that report.
 fn save(
     directory: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
     is_shown: bool,
 ) -> std::io::Result<Option<String>> {
-    if record.operations > PAGE_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
+    if record.operations > REPORT_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
         return Ok(None);
     }
     let name = directory.free(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
-        return directory.keep(&name, record, summary).map(|()| summary.page.clone());
+        return directory.keep(&name, record, summary).map(|()| summary.html_report.clone());
     }
-    let page = format!("{name}.html");
-    directory.put_run(&page, record, &summary.command).map(|_| Some(page))
+    let html_report = format!("{name}.html");
+    directory.put_run(&html_report, record, &summary.command).map(|_| Some(html_report))
 }
 
 /// Writes a scenario as it is run, and returns it under that file's name, for replays.
@@ -321,9 +321,9 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         let case = |verdict| own_case("baseline", verdict, comparison.conclusion());
         runs.extend(comparison.verdict().map(case));
     }
-    let page = report.page(&context.command_line);
+    let html_report = report.html(&context.command_line);
     let rendered = Rendered { text, json: report.json(), csv: report::csv(&report.subjects) };
-    Ok(conclude(&campaign, report, page, rendered, runs))
+    Ok(conclude(&campaign, report, html_report, rendered, runs))
 }
 
 fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
@@ -375,9 +375,9 @@ fn measure(
             unknown.push(own_case("saturation", verdict, why));
         }
         let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
-        let page = directory.note(save(directory, &record, &mut summary, is_shown));
+        let html_report = directory.note(save(directory, &record, &mut summary, is_shown));
         if is_shown {
-            subject.page = page.flatten();
+            subject.html_report = html_report.flatten();
         }
         summaries[index].push(summary);
         record.verdict

@@ -274,9 +274,9 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     for members in &options.members {
         report.loads.extend(in_turn(&campaign, &plan, &servers, &parts, *members, &mut cases));
     }
-    let page = report.page(&context.command_line);
+    let html_report = report.html(&context.command_line);
     let rendered = Rendered { text: report.text(), json: report.json(), csv: report.csv() };
-    Ok(conclude(&campaign, report, page, rendered, cases))
+    Ok(conclude(&campaign, report, html_report, rendered, cases))
 }
 
 /// Runs all loads on a fresh cluster of each server, once per round. Each cluster adds a test case.

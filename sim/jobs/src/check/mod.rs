@@ -18,7 +18,7 @@ use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, I
 use detsim_foreign::objects::{self, End, Judgement};
 use detsim_record::words::counted;
 use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict, diagnosis};
-use detsim_reports::page;
+use detsim_reports::run_report;
 use detsim_reports::story::{self, Detail};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
@@ -95,7 +95,7 @@ fn worst(cases: &[RunSummary]) -> Verdict {
 struct Results<'a> {
     context: &'a Context,
     gate: Gate,
-    /// It is created for the page of the first failure.
+    /// It is created for the report of the first failure.
     directory: Option<OutputDirectory>,
     /// One for each part of each file.
     cases: Vec<RunSummary>,
@@ -131,7 +131,7 @@ impl Results<'_> {
                 note.iter().for_each(|note| say(format!("note         {note}")));
                 failed += 1;
                 binary::digest().clone_into(&mut record.binary);
-                say(shown(&self.write_page(&record, &again(context, path))?));
+                say(shown(&self.write_report(&record, &again(context, path))?));
             }
             if is_judged || !record.verdict.is_green() {
                 self.add(path, &record);
@@ -160,15 +160,15 @@ impl Results<'_> {
         self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
     }
 
-    /// Writes a page and returns its path.
-    fn write_page(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
+    /// Writes a report and returns its path.
+    fn write_report(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
         let directory = match &mut self.directory {
             Some(directory) => directory,
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
-        let name = format!("{}.html", directory.free(page_name(record)));
+        let name = format!("{}.html", directory.free(report_name(record)));
         directory
-            .put(&name, page::page_with(record, again))
+            .put(&name, run_report::html_with_command(record, again))
             .map_err(|error| Usage(format!("{}: {error}", shown(&directory.path().join(name)))))
     }
 }
@@ -287,7 +287,7 @@ fn report(history: &objects::History) -> CheckReport {
 }
 
 /// A file name with unsafe characters replaced.
-fn page_name(record: &RunRecord) -> String {
+fn report_name(record: &RunRecord) -> String {
     let keep = |c: char| if c.is_alphanumeric() || c == '.' { c } else { '-' };
     record.scenario.chars().map(keep).collect()
 }

@@ -37,7 +37,7 @@ const DEFECT: &str = "planted/read-local";
 const SELF_TEST_SEEDS: u64 = 20;
 /// The file in which a shard leaves its `Shard`.
 const SHARD: &str = "night-shard.json";
-/// The page of the night's runs.
+/// The report of the night's runs.
 const RUNS: &str = "runs.html";
 /// A night's own files, beside those of its sweep.
 pub(crate) const OWN_FILES: [&str; 5] = [SHARD, RUNS, "night.json", "night.xml", "night.md"];
@@ -184,7 +184,7 @@ pub(crate) fn merge(
     {
         for (name, failure) in before.failures {
             night.failures.entry(name).or_insert(nights::Failure {
-                page: None,
+                html_report: None,
                 bundle: None,
                 ..failure
             });
@@ -277,8 +277,8 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
     Ok(())
 }
 
-/// Writes a bundle for each kind of failure, beside the page that shows it. Another machine cannot
-/// get a server that the user has built, so the bundle carries that one.
+/// Writes a bundle for each kind of failure, beside the report that shows it. Another machine
+/// cannot get a server that the user has built, so the bundle carries that one.
 fn save_bundles(
     context: &Context,
     suite: &Suite,
@@ -288,7 +288,8 @@ fn save_bundles(
 ) {
     let directory = &recorder.directory;
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
-        let Some(stem) = failure.page.as_ref().and_then(|it| it.strip_suffix(".html")) else {
+        let Some(stem) = failure.html_report.as_ref().and_then(|it| it.strip_suffix(".html"))
+        else {
             continue;
         };
         let record =
@@ -365,7 +366,7 @@ impl End<'_> {
         recorder.put("night.json", report.json());
         recorder.put("night.xml", report.junit());
         recorder.put("night.md", report.text(Format::Markdown));
-        recorder.put("index.html", report.page(RUNS));
+        recorder.put("index.html", report.html(RUNS));
         Nights { conclusion: self.campaign.finish(exit_code), ..done }
     }
 

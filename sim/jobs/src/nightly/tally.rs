@@ -134,8 +134,9 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 /// The failure of a group of runs, as one of them shows it.
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let directory = &recorder.directory;
-    let run = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
-    let beside = |ending| Some(format!("{}.{ending}", run.page.as_ref()?.strip_suffix(".html")?));
+    let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
+    let beside =
+        |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
     let plan = beside("plan").filter(|_| run.scenario == sweep::NAME);
     let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);
     let mut expectations = BTreeMap::new();
@@ -149,7 +150,7 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
         runs: group.runs.len() as u64,
         seed: run.seed,
         needs: run.small.iter().filter(|small| !small.has_untested).map(|it| &*it.needs).collect(),
-        page: run.page.clone(),
+        html_report: run.html_report.clone(),
         bundle: beside("bundle").filter(|it| directory.path().join(it).is_file()),
         plan: script.and_then(|file| directory.read(&file)).unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),

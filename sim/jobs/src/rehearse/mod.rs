@@ -513,7 +513,7 @@ fn conclude(
         options.files.iter().chain(&options.to).chain(&options.backup).map(|it| shown(it)),
     );
     report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
-    campaign.directory.note(campaign.directory.put("index.html", report.page()));
+    campaign.directory.note(campaign.directory.put("index.html", report.html()));
     let fails_on_warnings = fails_on_warnings(context);
     Rehearsed { report, fails_on_warnings, conclusion: campaign.finish(exit_code) }
 }

@@ -211,7 +211,7 @@ impl<'a> Round<'a> {
         let name = format!("{}{}", step.name(), self.suffix);
         let replay = Replay {
             scenario: format!("{name}.scenario"),
-            page: format!("{name}-{seed}.html"),
+            html_report: format!("{name}-{seed}.html"),
             command: self.stage.context.command_on_run(
                 "replay",
                 scenario,
@@ -221,7 +221,7 @@ impl<'a> Round<'a> {
         };
         let directory = &self.stage.campaign.directory;
         if !interrupt::is_requested() {
-            directory.note(directory.put_run(&replay.page, &record, &replay.command));
+            directory.note(directory.put_run(&replay.html_report, &record, &replay.command));
         }
         Run { summary: RunSummary::of(&record), observed: Observed::of(&record), replay }
     }

@@ -15,7 +15,7 @@ pub struct Demonstration {
     /// What has happened.
     pub sentence: String,
     /// The path of its HTML report within the job's directory.
-    pub page: String,
+    pub html_report: String,
     /// The command that replays it.
     pub command: String,
 }

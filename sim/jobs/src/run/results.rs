@@ -97,15 +97,16 @@ impl<'a> Collector<'a> {
         let shown = self.done.demonstrations.get(&scenario.name);
         let is_first = shown.is_none_or(|shown| seed < shown.seed);
         let violation = is_first.then(|| violation(scenario, record)).flatten();
-        if summary.page.is_none() && (violation.is_some() || self.options.is_tour) {
+        if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
             let file = format!("{}.html", directory.name(record));
-            summary.page = directory.note(directory.put_run(&file, record, &command)).map(|_| file);
+            summary.html_report =
+                directory.note(directory.put_run(&file, record, &command)).map(|_| file);
         }
         self.campaign.show_run(record, self.choice, &command);
-        if let Some((Diagnosis { signature, sentence, .. }, page)) =
-            violation.zip(summary.page.clone())
+        if let Some((Diagnosis { signature, sentence, .. }, html_report)) =
+            violation.zip(summary.html_report.clone())
         {
-            let demonstration = Demonstration { seed, signature, sentence, page, command };
+            let demonstration = Demonstration { seed, signature, sentence, html_report, command };
             self.done.demonstrations.insert(scenario.name.clone(), demonstration);
         }
         self.catalog.scenarios.entry(scenario.name.clone()).or_insert_with(|| Entry {
@@ -133,7 +134,7 @@ impl<'a> Collector<'a> {
         catalog.found.extend(done.demonstrations.iter().map(|(scenario, shown)| Found {
             scenario: scenario.clone(),
             sentence: shown.sentence.clone(),
-            page: shown.page.clone(),
+            html_report: shown.html_report.clone(),
         }));
         directory.note(directory.index(
             &done.runs,

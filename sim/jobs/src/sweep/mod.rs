@@ -1,6 +1,6 @@
 //! Swarm testing, or the user's scenarios over many seeds. Each result is logged as
-//! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
-//! when its seeds or budget run out or it is interrupted, and can be resumed.
+//! it finishes. Failed runs are saved with record, report, plan and generated scenario. A sweep
+//! stops when its seeds or budget run out or it is interrupted, and can be resumed.
 
 mod apps;
 mod base;

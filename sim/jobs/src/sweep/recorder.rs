@@ -184,15 +184,15 @@ impl SweepRecorder {
         self.directory.note(logged);
     }
 
-    /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
-    pub fn write_reports(&self, title: &str, page: &str) -> String {
+    /// Writes the statistics, and the report of all runs to `html_report`. Returns the statistics.
+    pub fn write_reports(&self, title: &str, html_report: &str) -> String {
         let coverage = self.coverage();
         let mut json = report::json(&self.results, &coverage);
         // The verdicts of the runs do not show that others are missing.
         json["interrupted"] = interrupt::is_requested().into();
         json["gaps"] = self.gaps.clone().into();
         let json = json.to_string();
-        self.put(page, report::page(title, &self.results, &coverage));
+        self.put(html_report, report::html(title, &self.results, &coverage));
         self.put("sweep.json", json.clone());
         if let Some(lines) = &self.results.code {
             let saved = serde_json::to_string(lines).expect("coverage is plain data");

@@ -78,13 +78,13 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
     assert_eq!(resumed[..2], kept);
     assert_eq!(sweep_into(&whole, 4, &short()).unwrap(), both);
     assert!(first == 0 || both > 0);
-    let page = |swept: &SeedResult| RunSummary {
-        page: None,
+    let comparable = |swept: &SeedResult| RunSummary {
+        html_report: None,
         command: String::new(),
         ..swept.summary.clone()
     };
-    let at_once: Vec<RunSummary> = lines(&whole).iter().map(page).collect();
-    assert_eq!(resumed.iter().map(page).collect::<Vec<RunSummary>>(), at_once);
+    let at_once: Vec<RunSummary> = lines(&whole).iter().map(comparable).collect();
+    assert_eq!(resumed.iter().map(comparable).collect::<Vec<RunSummary>>(), at_once);
     let refused =
         sweep_into(&parts, 4, &Options { repeated_per_10k: 100, ..resuming }).unwrap_err();
     assert!(refused.ends_with("--check-determinism 0%, not 1%"), "{refused}");

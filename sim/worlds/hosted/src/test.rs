@@ -8,7 +8,7 @@ use detsim::record::{Deviation, Observed, RunRecord, Verdict};
 use detsim::run::{self, Registry, Setup};
 use detsim::trace::first_difference;
 use detsim::world::{Hosts, World};
-use detsim_reports::{page, story};
+use detsim_reports::{run_report, story};
 
 use crate::cluster::Cluster;
 use crate::simulator::Simulator;
@@ -16,8 +16,8 @@ use crate::world::HostedWorld;
 
 /// The environment variable that replaces a test's seeds by one.
 const SEED: &str = "DETSIM_SEED";
-/// Where pages go, below the current directory.
-const PAGES: &str = "detsim-out/tests";
+/// Where reports go, below the current directory.
+const REPORTS: &str = "detsim-out/tests";
 
 /// Why a test has failed. Its text is for a developer: it has the seed, and ends with the command
 /// that replays it.
@@ -90,7 +90,7 @@ impl<S: Simulator> Test<S> {
     ///
     /// If the scenario is invalid. Or if the run does not pass: a task of the application has
     /// failed, a client has not returned, or the scenario's checks or expectations do not hold. Its
-    /// page is then written to `detsim-out/tests`.
+    /// report is then written to `detsim-out/tests`.
     pub fn run_seed(
         &self,
         seed: u64,
@@ -184,21 +184,21 @@ impl<S: Simulator> Test<S> {
         ran.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// Writes a run's page, and adds its path and the command that replays it to the text.
+    /// Writes a run's report, and adds its path and the command that replays it to the text.
     fn failure(&self, text: String, record: RunRecord) -> Failure {
         let seed = record.seed;
         let filter = self.name.as_deref().unwrap_or_default();
         let command = format!("{SEED}={seed} cargo test {filter}").trim_end().to_owned();
-        let directory = std::path::absolute(PAGES).unwrap_or_else(|_| PathBuf::from(PAGES));
+        let directory = std::path::absolute(REPORTS).unwrap_or_else(|_| PathBuf::from(REPORTS));
         let stem = self.name().replace("::", "-").replace('/', "-");
         let file = directory.join(format!("{stem}-{}-{seed}.html", S::NAME));
         let written = std::fs::create_dir_all(&directory)
-            .and_then(|()| std::fs::write(&file, page::page_with(&record, &command)));
-        let page = match written {
+            .and_then(|()| std::fs::write(&file, run_report::html_with_command(&record, &command)));
+        let html_report = match written {
             Ok(()) => file.display().to_string(),
             Err(error) => format!("cannot write {}: {error}", file.display()),
         };
-        let text = format!("{}\n\n{page}\n{command}", text.trim_end());
+        let text = format!("{}\n\n{html_report}\n{command}", text.trim_end());
         Failure { text, record: Some(Box::new(record)) }
     }
 }

@@ -15,7 +15,7 @@ fn failure<F: Future<Output = library::Result> + 'static>(
 }
 
 #[test]
-fn a_failure_has_its_reason_its_page_and_its_seed() {
+fn a_failure_has_its_reason_its_report_and_its_seed() {
     let client = async |cluster: Cluster| {
         let mut client = Client::new(&cluster);
         assert!(retry(async || client.get("key").await).await.is_some(), "the key is missing");
@@ -25,8 +25,8 @@ fn a_failure_has_its_reason_its_page_and_its_seed() {
     let text = failure(client);
     println!("{text}");
     assert!(text.contains("application/failed") && text.contains("the key is missing"));
-    let [.., page, command] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
-    assert!(std::fs::read_to_string(page).unwrap().contains("the key is missing"));
+    let [.., html_report, command] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
+    assert!(std::fs::read_to_string(html_report).unwrap().contains("the key is missing"));
     assert!(command.starts_with(&format!("DETSIM_SEED={seed} cargo test")));
 }
 

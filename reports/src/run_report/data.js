@@ -1,4 +1,4 @@
-// The run's data and what all parts of the page share: time formatting, selection, filter results
+// The run's data and what all parts of the report share: time formatting, selection, filter results
 // and change listeners.
 
 const run = JSON.parse(document.getElementById("run").textContent);

@@ -1,4 +1,4 @@
-// Wires up the page: selection details, links, buttons, filters, and the initial view.
+// Wires up the report: selection details, links, buttons, filters, and the initial view.
 
 function fact(name, ...values) {
   const box = element("div");
@@ -62,7 +62,7 @@ on("selection", () => showKeyOf(state.selected));
 const clients = [...new Set(ops.client)].sort((one, other) => one - other);
 fill(filters.client, clients.slice(0, 5000).map((it) => [it, `client ${clientName(it)}`]));
 fill(filters.member, run.members.map((name, place) => [place, name]).filter(([, name]) => name));
-// What an imported history does not record has no place on its page.
+// What an imported history does not record has no place on its report.
 filters.member.hidden = filters.member.length === 1;
 const lacks = { cluster: run.lives.length === 0, keys: !run.has_keys };
 for (const part of document.querySelectorAll("[data-needs]")) part.hidden = lacks[part.dataset.needs];

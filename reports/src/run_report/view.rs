@@ -1,4 +1,4 @@
-//! The data for the page's script: arrays of numbers and preformatted text. Times are in
+//! The data for the report's script: arrays of numbers and preformatted text. Times are in
 //! nanoseconds. Numbers that JavaScript would round, such as seeds and IDs, are strings.
 
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ use detsim_record::{DataChange, NewData, words};
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;
 /// Character budget for all requests and replies. With more operations each is truncated further,
-/// so that the page stays small enough to share. A finding's evidence is exempt.
+/// so that the report stays small enough to share. A finding's evidence is exempt.
 const TEXT_CHARS_MAX: usize = 2_000_000;
 /// The lead-up shown for a finding that cites no operations, in nanoseconds.
 const BEFORE_NS: u64 = 15_000_000_000;

@@ -77,7 +77,7 @@ function wireLogs() {
   });
   filter();
   scrollTo(run.findings[state.finding]?.at ?? 0);
-  // The page's first view has scrolled the events, which must not take the logs off the finding.
+  // The report's first view has scrolled the events, which must not take the logs off the finding.
   setTimeout(() => log.box.addEventListener("scroll", follow), 200);
 }
 

@@ -27,7 +27,7 @@ const TEXT_CHARS_MAX: usize = 2_500;
 #[derive(Debug, Serialize)]
 struct Row(u64, MemberIndex, LogLevel, String, String);
 
-/// The section; nothing if the run has no logs. `directory` has the files, relative to the page.
+/// The section; nothing if the run has no logs. `directory` has the files, relative to the report.
 pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Markup {
     let logs = &run.evidence.logs;
     if logs.is_empty() {
@@ -58,10 +58,10 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
             p.v id="logs-line" hidden {}
             @if (rows.len() as u64) < held + dropped {
                 p.cut {
-                    "The logs are truncated: this page has " (grouped(rows.len() as u64)) " of "
+                    "The logs are truncated: this report has " (grouped(rows.len() as u64)) " of "
                     (grouped(held + dropped)) " lines. "
                     @if (rows.len() as u64) < held {
-                        "Of a repeated message, the page keeps the first occurrence and those \
+                        "Of a repeated message, the report keeps the first occurrence and those \
                          nearest to the finding. "
                     }
                     @if dropped > 0 { "The " (grouped(dropped)) " oldest lines were not recorded." }

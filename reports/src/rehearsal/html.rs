@@ -1,4 +1,4 @@
-//! The page of a rehearsal.
+//! The report of a rehearsal.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{Decision, Outcome, Report, Row};
 use crate::render::html::{address, document, measurements};
 
 const STYLE: &str = concat!(
-    include_str!("../render/page.css"),
+    include_str!("../render/common.css"),
     include_str!("../sweep/sweep.css"),
     include_str!("rehearsal.css")
 );
@@ -62,7 +62,7 @@ fn result(row: &Row) -> Markup {
         p {
             span.(class) { (word) }
             @if let Some(run) = &row.run {
-                ": " a href=(address(&run.page)) { "timeline" }
+                ": " a href=(address(&run.html_report)) { "timeline" }
                 ", " a href=(address(&run.scenario)) title=(run.command) { "scenario" }
             }
         }
@@ -152,8 +152,8 @@ impl Report {
         }
     }
 
-    /// The self-contained page.
-    pub fn page(&self) -> String {
+    /// The self-contained report.
+    pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
         let worst = self.rows.iter().map(|row| row.outcome).max().unwrap_or_default();
         let body = html! {

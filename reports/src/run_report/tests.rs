@@ -1,4 +1,4 @@
-//! Tests of pages rendered from hand-written records: structure, data and escaping.
+//! Tests of reports rendered from hand-written records: structure, data and escaping.
 
 use super::*;
 use crate::story::{MemberState, MemberTimelines};
@@ -8,9 +8,9 @@ use detsim_record::{
     ServerProcess, Severity,
 };
 
-/// The data embedded for the page's script.
-fn view(page: &str) -> serde_json::Value {
-    let (_, rest) = page.split_once("id=\"run\">").unwrap();
+/// The data embedded for the report's script.
+fn view(html_report: &str) -> serde_json::Value {
+    let (_, rest) = html_report.split_once("id=\"run\">").unwrap();
     let (data, _) = rest.split_once("</script>").unwrap();
     serde_json::from_str(data).unwrap()
 }
@@ -22,8 +22,8 @@ fn band_texts(run: &RunRecord) -> Vec<(String, Option<u64>, String)> {
 }
 
 #[test]
-fn a_page_is_self_contained() {
-    let text = page(&stale_read());
+fn a_report_is_self_contained() {
+    let text = html(&stale_read());
     assert!(text.starts_with("<!DOCTYPE html>"));
     for outside in ["http://", "https://", "src=", "@import", "url(", "<link"] {
         assert!(!text.contains(outside), "{outside}");
@@ -32,9 +32,9 @@ fn a_page_is_self_contained() {
 }
 
 #[test]
-fn a_page_links_all_evidence_and_shows_the_replay_command() {
+fn a_report_links_all_evidence_and_shows_the_replay_command() {
     let run = stale_read();
-    let text = page(&run);
+    let text = html(&run);
     for op in &run.findings[0].operations {
         assert!(text.contains(&format!("href=\"#op-{0}\" data-op=\"{0}\">#{0}</a>", op.0)));
     }
@@ -49,10 +49,10 @@ fn a_page_links_all_evidence_and_shows_the_replay_command() {
 }
 
 #[test]
-fn a_page_contains_its_plan_and_binary_digest() {
+fn a_report_contains_its_plan_and_binary_digest() {
     let plan = "cluster n1\nput k \"<b> & 'c' &lt;\"\n".to_owned();
     let run = RunRecord { plan, binary: "00c0ffee".to_owned(), ..healthy() };
-    let text = page(&run);
+    let text = html(&run);
     assert_eq!(plan_of(&text), Some(run.plan));
     assert!(text.contains("<dt>binary</dt><dd>00c0ffee</dd>"));
     assert_eq!(plan_of("<!doctype html>"), None);
@@ -71,7 +71,7 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
     };
     run.findings = (0..300).map(|at| found("late", 90 - at % 9)).collect();
     run.findings.insert(0, found("early", 10));
-    let text = page(&run);
+    let text = html(&run);
     assert_eq!(text.matches("data-op=\"99\">#99</a>").count(), 2);
     assert_eq!(text.matches("<details class=\"finding").count(), 2);
     assert_eq!(text.matches("\" open>").count(), 1);
@@ -82,8 +82,8 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
 }
 
 #[test]
-fn the_page_begins_with_the_story() {
-    let text = page(&stale_read());
+fn the_report_begins_with_the_story() {
+    let text = html(&stale_read());
     let position = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
     assert!(position("What happened") < position("<li class=\"fault\">"));
     assert!(position("<li class=\"fault\">") < position("<li class=\"found\">"));
@@ -96,7 +96,7 @@ fn the_timeline_shows_availability_and_replaced_disks() {
     let mut run = stale_read();
     run.history.nemesis_events[3].fault_events =
         vec![FaultEvent::Wiped(MemberIndex(2)), FaultEvent::Started(MemberIndex(2))];
-    let data = view(&page(&run));
+    let data = view(&html(&run));
     assert_eq!(data["disks"], serde_json::json!([[8_000_000_000_u64, 2, "wiped"]]));
     assert_eq!(
         data["services"][0][0],
@@ -107,7 +107,7 @@ fn the_timeline_shows_availability_and_replaced_disks() {
 
 #[test]
 fn a_finding_shows_the_cluster_state_at_its_time() {
-    let text = page(&stale_read());
+    let text = html(&stale_read());
     assert!(text.contains(
         "At that moment: n1 leads in term 2, n2 leads in term 3, n3 follows in term 3; \
          cut n1 | n2 n3 since 3.000 s."
@@ -116,7 +116,7 @@ fn a_finding_shows_the_cluster_state_at_its_time() {
 
 #[test]
 fn a_run_without_findings_says_so() {
-    let text = page(&healthy());
+    let text = html(&healthy());
     assert!(text.contains("No checker found a violation."));
     assert!(text.contains("class=\"verdict passed\""));
     let data = view(&text);
@@ -194,7 +194,7 @@ fn faults_last_until_something_ends_them() {
         [Some(100), Some(40), Some(130), None, None, reset],
         "hang, pause, wall clock, slow processor, exit, reset"
     );
-    let data = view(&page(&history.run));
+    let data = view(&html(&history.run));
     assert_eq!(data["bands"][5]["effect"], serde_json::json!(["2 connections reset"]));
     assert_eq!(data["bands"][3]["kind"], "process");
 }
@@ -210,7 +210,7 @@ fn a_finding_lists_every_active_fault() {
     history.begins(40, (3, FaultKind::Disk), &[1], "disk n2 syncs-lie");
     history.ends(50, &[3], "disk n2 recover");
     run.history.nemesis_events = history.run.history.nemesis_events;
-    assert!(page(&run).contains(
+    assert!(html(&run).contains(
         "clock n1 freeze-wall since 0.010 s, processor n2 step=2ms since 0.020 s, \
          disk n3 rot-value since 0.030 s."
     ));
@@ -256,26 +256,26 @@ fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
     let expected = [("a", 20, "b"), ("n1 | n3 remains of a", 30, "d"), ("e", 40, "")];
     let expected = expected.map(|(what, to, by)| (what.to_owned(), Some(to), by.to_owned()));
     assert_eq!(band_texts(&history.run), expected);
-    assert_eq!(view(&page(&history.run))["bands"][1]["members"], serde_json::json!([0, 2]));
+    assert_eq!(view(&html(&history.run))["bands"][1]["members"], serde_json::json!([0, 2]));
 }
 
 #[test]
 fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
     let mut run = History::new(1).run;
     for (at, version) in [(0, "3.5.1"), (1, "3.5.1"), (2, "3.6.2")] {
-        assert_eq!(view(&page(&run))["versions"], serde_json::json!([]));
+        assert_eq!(view(&html(&run))["versions"], serde_json::json!([]));
         let started = ms(at);
         let release = Release::parse(version);
         run.history.processes.push(ServerProcess { started, release, ..Default::default() });
     }
     let tags = serde_json::json!([[0, 0, "etcd 3.5.1"], [2_000_000, 0, "etcd 3.6.2"]]);
-    assert_eq!(view(&page(&run))["versions"], tags);
-    assert!(page(&run).contains("n1 changes from etcd 3.5.1 to etcd 3.6.2"));
+    assert_eq!(view(&html(&run))["versions"], tags);
+    assert!(html(&run).contains("n1 changes from etcd 3.5.1 to etcd 3.6.2"));
     for (at, minor) in [(3, "3.6"), (4, "3.7")] {
         let flags = vec![("compat-version".to_owned(), minor.to_owned())];
         run.history.processes.push(ServerProcess { started: ms(at), flags, ..Default::default() });
     }
-    assert!(page(&run).contains("n1 changes from detcd as etcd 3.6 to detcd as etcd 3.7"));
+    assert!(html(&run).contains("n1 changes from detcd as etcd 3.6 to detcd as etcd 3.7"));
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn hostile_values_stay_text() {
         members: vec![MemberIndex(0), MemberIndex(77)],
         at: detsim_record::Time::NEVER,
     }];
-    let text = page(&run);
+    let text = html(&run);
     assert!(!text.contains(evil));
     assert_eq!(text.matches("</script>").count(), 2);
     assert_eq!(text.matches("<script").count(), 2);
@@ -319,7 +319,7 @@ fn binary_and_long_values_are_shown() {
     history.wrote(put, 2, 2);
     let put = history.put(0, 3, "raw", "");
     run_put(&mut history, put, &[0xff, 0x00]);
-    let text = page(&history.run);
+    let text = html(&history.run);
     assert!(text.len() < 200_000, "{}", text.len());
     let data = view(&text);
     assert!(data["ops"]["call"][0].as_str().unwrap().ends_with("… (100000 bytes)"));
@@ -334,14 +334,14 @@ fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8])
 }
 
 #[test]
-fn an_empty_record_has_a_page() {
+fn an_empty_record_has_a_report() {
     let mut run = History::new(0).run;
     let fault_events = vec![FaultEvent::Ended(MemberIndex(4)), FaultEvent::ends(3, Effect::new())];
     run.history.nemesis_events.push(NemesisEvent {
         fault_events,
         ..NemesisEvent::plain(ms(1), vec![MemberIndex(4)], "kill n5")
     });
-    assert!(page(&run).contains("No checker found a violation."));
+    assert!(html(&run).contains("No checker found a violation."));
 }
 
 #[test]

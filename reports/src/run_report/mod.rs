@@ -1,9 +1,9 @@
-//! The page of a run: a self-contained HTML file for understanding a failure quickly. Findings and
-//! their evidence come first; then a timeline of members, faults and clients, the event list, each
-//! key's history, what was and was not checked, and the plan.
+//! The report of a run: a self-contained HTML file for understanding a failure quickly. Findings
+//! and their evidence come first; then a timeline of members, faults and clients, the event list,
+//! each key's history, what was and was not checked, and the plan.
 //!
 //! Static text is rendered here. The scripts in this directory draw the interactive parts from
-//! `View`. The page is a function of the record.
+//! `View`. The report is a function of the record.
 
 mod certainty;
 mod goroutines;
@@ -28,7 +28,7 @@ use detsim_results::command;
 
 pub use sections::plan_of;
 
-/// In page order: at load time, a script may use only those before it.
+/// In report order: at load time, a script may use only those before it.
 const SCRIPTS: [&str; 9] = [
     include_str!("data.js"),
     include_str!("scroll.js"),
@@ -41,24 +41,25 @@ const SCRIPTS: [&str; 9] = [
     include_str!("logs.js"),
 ];
 const STYLE: &str = concat!(
-    include_str!("../render/page.css"),
+    include_str!("../render/common.css"),
     include_str!("../render/verdict.css"),
     include_str!("run.css"),
     include_str!("logs.css")
 );
 
-/// The page of a run.
-pub fn page(run: &RunRecord) -> String {
-    page_with(run, &command::replay(run))
+/// The report of a run.
+pub fn html(run: &RunRecord) -> String {
+    html_with_command(run, &command::replay(run))
 }
 
-/// Like `page`, with an explicit replay command for options that the record lacks.
-pub fn page_with(run: &RunRecord, command: &str) -> String {
-    page_beside(run, command, None)
+/// Like `html`, with an explicit replay command for options that the record lacks.
+pub fn html_with_command(run: &RunRecord, command: &str) -> String {
+    html_with_files(run, command, None)
 }
 
-/// Like `page_with`, with links to the members' files in `directory`, a path relative to the page.
-pub fn page_beside(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
+/// Like `html_with_command`, with links to the members' files in `directory`, a path relative to
+/// the report.
+pub fn html_with_files(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
     let story = Story::of(run);
     let findings = run.findings.iter().chain(&run.expected);
     let proving: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();

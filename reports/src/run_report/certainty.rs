@@ -1,5 +1,5 @@
-//! The page's section for `replay --certainty`. It plots the probability of the failure over time,
-//! names the source of randomness that decided it, and lists the events around that moment.
+//! The report's section for `replay --certainty`. It plots the probability of the failure over
+//! time, names the source of randomness that decided it, and lists the events around that moment.
 
 use maud::{Markup, html};
 

@@ -365,9 +365,9 @@ pub fn plan(run: &RunRecord) -> Markup {
     html! { section.plan { h2 { "Plan" } pre { (run.plan) } } }
 }
 
-/// Extracts the plan from a run's page; `None` for any other page.
-pub fn plan_of(page: &str) -> Option<String> {
-    let (_, section) = page.split_once("<section class=\"plan\">")?;
+/// Extracts the plan from a run's report; `None` for any other report.
+pub fn plan_of(html_report: &str) -> Option<String> {
+    let (_, section) = html_report.split_once("<section class=\"plan\">")?;
     let (_, rest) = section.split_once("<pre>")?;
     rest.split_once("</pre>").map(|(plan, _)| unescape(plan))
 }

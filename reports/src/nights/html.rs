@@ -17,8 +17,8 @@ use crate::render::table::{Column, Table};
 use crate::summary::tally_section;
 
 impl Report<'_> {
-    /// The self-contained page. `runs` is the relative path of the page of the night's runs.
-    pub fn page(&self, runs: &str) -> String {
+    /// The self-contained report. `runs` is the relative path of the report of the night's runs.
+    pub fn html(&self, runs: &str) -> String {
         let night = self.tonight();
         let (red, muted): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(|it| it.is_red);
         let mut figures = self.extent();
@@ -61,7 +61,7 @@ impl Report<'_> {
             p.what { (prose(&self.status(history))) }
             (command(&failure.command))
             p {
-                @if let Some(page) = &failure.page { a href=(address(page)) { "Report of the run" } }
+                @if let Some(html_report) = &failure.html_report { a href=(address(html_report)) { "Report of the run" } }
                 @if let Some(bundle) = &failure.bundle {
                     " · " a href=(address(bundle)) { "Bundle for another machine" }
                 }

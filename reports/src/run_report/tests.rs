@@ -110,7 +110,7 @@ fn a_finding_shows_the_cluster_state_at_its_time() {
     let text = html(&stale_read());
     assert!(text.contains(
         "At that moment: n1 leads in term 2, n2 leads in term 3, n3 follows in term 3; \
-         cut n1 | n2 n3 since 3.000 s."
+         partition n1 | n2 n3 since 3.000 s."
     ));
 }
 
@@ -163,7 +163,7 @@ fn faults_last_until_something_ends_them() {
     assert_eq!(
         band_texts(&stale_read()),
         [
-            ("cut n1 | n2 n3".to_owned(), Some(9_000), "heal n1 | n2 n3".to_owned()),
+            ("partition n1 | n2 n3".to_owned(), Some(9_000), "heal n1 | n2 n3".to_owned()),
             ("kill n3".to_owned(), Some(8_000), "started again".to_owned()),
         ]
     );
@@ -242,7 +242,7 @@ fn a_member_that_is_asked_to_restart_comes_back() {
 fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
     let cut = |links: &[(usize, usize)]| Fault {
         id: 0,
-        kind: FaultKind::Cut,
+        kind: FaultKind::Partition,
         members: vec![],
         links: links.iter().map(|it| (Some(MemberIndex(it.0)), Some(MemberIndex(it.1)))).collect(),
         rate_ppm: None,

@@ -17,7 +17,7 @@ fn a_story_lists_faults_elections_and_the_first_finding_in_time_order() {
         let at = lines.iter().position(|line| line.contains(what));
         at.unwrap_or_else(|| panic!("no {what} in {lines:#?}"))
     };
-    assert!(position("3000 cut n1 | n2 n3, for 6.000 s") < position("n2 leads in term 3"));
+    assert!(position("3000 partition n1 | n2 n3, for 6.000 s") < position("n2 leads in term 3"));
     assert!(position("n2 leads in term 3; n1 still does") < position("linearizability/stale-read"));
     assert!(position("linearizability/stale-read") < position("kill n3"));
 }
@@ -49,7 +49,7 @@ fn events_relevant_to_the_first_finding_are_selected() {
         "start n2 wipe",
         vec![FaultEvent::Wiped(MemberIndex(1)), FaultEvent::Started(MemberIndex(1))],
     );
-    history.begins(41_000, (50, FaultKind::Cut), &[0, 1, 2], "cut n1 | n2 n3");
+    history.begins(41_000, (50, FaultKind::Partition), &[0, 1, 2], "partition n1 | n2 n3");
     history.nemesis_event(60_000, &[], "heal");
     run.findings[0].at = ms(42_000);
     run.findings[0].operations.clear();
@@ -59,7 +59,7 @@ fn events_relevant_to_the_first_finding_are_selected() {
     let lines: Vec<&str> = story.lines.iter().map(|event| event.text.as_str()).collect();
     assert_eq!(lines.len(), LINES_MAX);
     assert!(lines.contains(&"the disk of n2 is wiped"), "{lines:#?}");
-    assert!(lines.contains(&"cut n1 | n2 n3"), "{lines:#?}");
+    assert!(lines.contains(&"partition n1 | n2 n3"), "{lines:#?}");
     assert!(lines.contains(&"pause n3 again 39"), "{lines:#?}");
     assert!(!lines.contains(&"pause n3 again 1"), "{lines:#?}");
     assert_eq!(story.left_out, 43 - (LINES_MAX - 1));

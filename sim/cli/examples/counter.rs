@@ -88,7 +88,7 @@ fn deaf_leader(_: &Settings, view: &View, _: &mut Stream, lasts: Duration) -> Pa
     let Some(leader) = view.leader.filter(|_| !view.has_cuts) else { return Vec::new() };
     let links = view.sides(&view.others(&[leader]), &[leader], Direction::OneWay);
     vec![
-        (Duration::ZERO, Action::Cut(links.clone(), MessageClass::All)),
+        (Duration::ZERO, Action::Partition(links.clone(), MessageClass::All)),
         (lasts, Action::Heal(Some(links))),
     ]
 }

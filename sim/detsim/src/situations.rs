@@ -118,7 +118,7 @@ impl Subject<'_> {
         let Subject { history, app, host, .. } = *self;
         let requests = history.api_requests_of(app);
         let faults = &history.facts().faults;
-        let mut cuts = faults.of_kind(FaultKind::Cut).filter(|cut| {
+        let mut cuts = faults.of_kind(FaultKind::Partition).filter(|cut| {
             cut.fault.links.iter().any(|(_, to)| *to == Some(host))
                 && requests.clone().any(|(at, it)| at < cut.from && it.verb == "watch")
         });
@@ -170,7 +170,7 @@ impl Subject<'_> {
     /// The partitions in which a host hears from no running member.
     fn isolations(&self, host: MemberIndex) -> impl Iterator<Item = &LastingFault> {
         let facts = self.history.facts();
-        facts.faults.of_kind(FaultKind::Cut).filter(move |cut| {
+        facts.faults.of_kind(FaultKind::Partition).filter(move |cut| {
             let mut others = facts.processes.running(cut.from);
             others.retain(|it| *it != host && self.history.app_on(*it).is_none());
             !others.is_empty()

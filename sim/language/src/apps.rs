@@ -79,7 +79,7 @@ pub fn hosts_of(action: &Action) -> Vec<&Target> {
         Action::Start(start) | Action::Restart(start) if start.wipe => {
             start.targets.iter().collect()
         }
-        Action::Cut(sides, _)
+        Action::Partition(sides, _)
         | Action::HalfOpen(sides)
         | Action::Heal(Some(sides))
         | Action::Link(sides, _)

@@ -416,7 +416,7 @@ pub enum Action {
     PowerLoss(Targets),
     Pause(Targets),
     Resume(Targets),
-    Cut(Sides, MessageClass),
+    Partition(Sides, MessageClass),
     /// Heals these links, or all faults with `None`.
     Heal(Option<Sides>),
     Reset(Sides),

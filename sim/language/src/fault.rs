@@ -177,7 +177,8 @@ pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A change of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkFault {
-    /// Blocks one class of messages in one direction.
+    /// Blocks one class of messages on one link, in one direction. A `partition` statement does
+    /// this to each link between its sides. The variant's name enters the trace hash.
     Cut {
         /// The sender.
         from: End,

@@ -245,7 +245,7 @@ pub fn stale_read() -> RunRecord {
     history.wrote(first, 2_020, 2);
     let before = history.get(3, 2_500, "x");
     history.read(before, 2_510, 2, "x", Some(("1", 2)));
-    history.begins(3_000, (0, FaultKind::Cut), &[0, 1, 2], "cut n1 | n2 n3");
+    history.begins(3_000, (0, FaultKind::Partition), &[0, 1, 2], "partition n1 | n2 n3");
     history.raft(4_200, 1, Candidate, 3, 0);
     history.raft(4_230, 1, Leader, 3, 2);
     history.raft(4_240, 2, Follower, 3, 2);

@@ -75,7 +75,7 @@ def simulate(config, path, seed):
         latency_us = 500 * config.rtt(one, other) + relay_us
         hardware.append(f"link {hosts[one]} | {hosts[other]} latency={latency_us}us usual")
     leader = ["expect all ready within=1m", "move-leader n1; expect any", "expect leader in n1"]
-    statements = {"cut": "cut {} | rest", "heal": "heal", "kill": "kill {}", "start": "start {}"}
+    statements = {"cut": "partition {} | rest", "heal": "heal", "kill": "kill {}", "start": "start {}"}
     faults = [f"at {at}s " + statements[what].format(who) for at, what, who in config.faults]
     lines = script(config, config.flags, hardware, leader, faults)
     return bench(path, lines, "--server", f"etcd={ETCD}", "--seeds", f"{seed}..{seed}")

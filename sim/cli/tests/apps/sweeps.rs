@@ -145,11 +145,11 @@ fn a_service_may_fail_to_start_during_a_fault_but_not_to_run() {
         );
         printed(&workdir, &scenario, "").unwrap()
     };
-    let at_start = run("fatal", "cut a | n1\nstart a");
+    let at_start = run("fatal", "partition a | n1\nstart a");
     assert!(at_start.contains("was restarted") && !at_start.contains("app/exit"), "{at_start}");
     assert!(at_start.contains("exits with code 3 after SIGTERM"), "{at_start}");
-    assert!(run("fatal", "start a\nwait 5s\ncut a | n1").contains("app/exit"));
-    assert!(run("false-start", "cut a | n1\nstart a").contains("app/exit"));
+    assert!(run("fatal", "start a\nwait 5s\npartition a | n1").contains("app/exit"));
+    assert!(run("false-start", "partition a | n1\nstart a").contains("app/exit"));
 }
 
 #[test]

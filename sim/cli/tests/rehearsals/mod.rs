@@ -274,7 +274,7 @@ fn an_expired_certificate_excuses_a_cluster_from_recovering_and_a_wrong_name_doe
         )
     };
     run("expire n1").assert(6, &["recovery was not required"]);
-    run("cut n1 | clients").assert(6, &["clients cannot reach n1"]);
+    run("partition n1 | clients").assert(6, &["clients cannot reach n1"]);
     run("expire n1\nheal").assert(0, &[]);
     run("certificate n1 file=/c key=/k by=ca names=other.test")
         .assert(3, &["liveness converge/stuck"]);

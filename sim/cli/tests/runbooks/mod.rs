@@ -104,7 +104,12 @@ fn what_is_not_supported_is_named() {
         runbook.on("replay", &on_both(command, "", ""), 6, &format!("cannot run `{command}`"));
     }
     runbook.detsim("run it.scenario --seed 1", 6, "cannot run an application on a member's host");
-    runbook.on("replay", &on_both("", "cut a1 | n2", ""), 2, "clocks and power of n1: name n1");
+    runbook.on(
+        "replay",
+        &on_both("", "partition a1 | n2", ""),
+        2,
+        "clocks and power of n1: name n1",
+    );
     runbook.on("replay", "cluster n1\napp a on=n2 cmd=true\n", 2, "must name a member (n1)");
     runbook.on("replay", &on_both("", "copy /x from=n1 to n2", ""), 7, "n1 has no /x");
 }

@@ -108,7 +108,7 @@ cluster n1 n2 n3 snapshot-count=5 snapshot-catchup-entries=1
 start all
 expect all ready
 let late = follower
-cut late | rest
+partition late | rest
 workload register rate=50/s
 run 8s
 settle

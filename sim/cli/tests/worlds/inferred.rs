@@ -25,7 +25,7 @@ fn run(name: &str, script: &str) -> Option<String> {
 #[test]
 fn the_log_of_the_wals_is_the_witness_though_a_leaders_tail_was_overwritten() {
     let script = "cluster n1 n2 n3\nstart all\nexpect all ready\nlet old = leader\n\
-                  let other = follower\nput a 1\ncut old | rest\n\
+                  let other = follower\nput a 1\npartition old | rest\n\
                   put a 2 via=old timeout=1s; expect any\nwait 5s\nput a 3 via=other\nheal\n\
                   wait 5s\nget a via=old; expect value=3\ncheck all\n";
     let Some(run) = run("witness-of-wals", script) else { return };

@@ -57,15 +57,18 @@ fn check(faults: &str, expected: &[(FaultKind, &str, &str)]) {
 
 #[test]
 fn a_cut_ends_when_every_link_of_it_is_healed_however_the_sides_are_written() {
-    let cut = "cut n1 n2 -> n3 class=appends";
-    check(&format!("{cut}\nheal n1 n2 | n3"), &[(FaultKind::Cut, cut, "heal n1 n2 | n3")]);
-    check(&format!("{cut}\nheal n1 | n3\nheal n3 | n2"), &[(FaultKind::Cut, cut, "heal n3 | n2")]);
-    check(&format!("{cut}\nheal n1 | n3\nheal"), &[(FaultKind::Cut, cut, "heal")]);
+    let cut = "partition n1 n2 -> n3 class=appends";
+    check(&format!("{cut}\nheal n1 n2 | n3"), &[(FaultKind::Partition, cut, "heal n1 n2 | n3")]);
+    check(
+        &format!("{cut}\nheal n1 | n3\nheal n3 | n2"),
+        &[(FaultKind::Partition, cut, "heal n3 | n2")],
+    );
+    check(&format!("{cut}\nheal n1 | n3\nheal"), &[(FaultKind::Partition, cut, "heal")]);
 }
 
 #[test]
 fn a_partial_heal_records_the_links_that_stay_cut() {
-    let record = of("cut n1 n2 -> n3\nheal n1 | n3\nheal");
+    let record = of("partition n1 n2 -> n3\nheal n1 | n3\nheal");
     let heal = record.history.nemesis_events.iter().find(|it| it.what == "heal n1 | n3").unwrap();
     let [FaultEvent::Narrows(rest)] = &heal.fault_events[..] else { panic!("{heal:?}") };
     assert_eq!(rest.links, [(Some(MemberIndex(1)), Some(MemberIndex(2)))]);

@@ -245,7 +245,7 @@ fn an_observer_is_told_of_a_leader() {
 
 #[test]
 fn a_member_without_a_quorum_may_time_out_before_its_client() {
-    let text = "option client-timeout=20s\ncluster n1 n2\nstart all\nput k a\ncut n1 | n2\nwait 3s\n\
+    let text = "option client-timeout=20s\ncluster n1 n2\nstart all\nput k a\npartition n1 | n2\nwait 3s\n\
         put k b via=n1; expect any\ncheck all\n";
     let times_out = |history: &mut History| {
         last(history).outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()))
@@ -398,7 +398,7 @@ fn a_busy_harness_explains_a_late_event_only_while_it_is_busy() {
 fn only_a_recorded_tcp_timeout_explains_a_watch_that_stays_silent_after_a_cut() {
     let lines = "cluster n1 heartbeat-interval=1000 election-timeout=5000\nstart n1\n\
         lease-grant 1 ttl=20s timeout=1m\nput k v lease=1\nat 0s watch k for=3000s\nrun 1s\n\
-        cut n1 | clients\nwait 1000s\nheal\nwait 1100s\nput k w\nwait 1000s\ncheck all\n";
+        partition n1 | clients\nwait 1000s\nheal\nwait 1100s\nput k w\nwait 1000s\ncheck all\n";
     let run = simulate(lines, 1);
     assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
     let [run, _] = judged(&run, |history| history.tcp_timeouts.clear());
@@ -521,7 +521,7 @@ fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
 fn a_forced_member_may_lead_a_term_that_it_has_missed() {
     // The votes pass, but the new leader commits nothing that the forced member could discard.
     let lines = "cluster n1 n2 n3\nstart all\nmove-leader n1\nput a 1\nwait 1s\n\
-                 cut n2 | n3 class=appends\n\
+                 partition n2 | n3 class=appends\n\
                  kill n1\nwait 3s\nkill n2 n3\n\
                  start n1 force-new-cluster=true\nget a timeout=20s\ncheck all\n";
     let run = simulate(lines, 1);

@@ -70,7 +70,7 @@ fn snapshots_are_taken_and_entries_kept() {
 
 #[test]
 fn a_member_that_is_cut_off_keeps_its_term() {
-    let lines = "let alone = follower\ncut alone | rest\nwait 1s";
+    let lines = "let alone = follower\npartition alone | rest\nwait 1s";
     assert_eq!(broken("pre-vote=false", lines, told(|it| it.pre_vote = true)), ["no-pre-vote"]);
 }
 

@@ -49,7 +49,7 @@ fn an_unmet_expectation_is_not_shrunk_to_one_that_no_cluster_could_meet() {
 #[test]
 fn needs_names_every_fault_that_shrinking_can_remove() {
     let record = simulate(
-        "cluster n1 n2 n3\nstart all\nput k v\ncut n1 | n2\ndisk n2 sync-latency=5ms\n\
+        "cluster n1 n2 n3\nstart all\nput k v\npartition n1 | n2\ndisk n2 sync-latency=5ms\n\
          clock n1 jump=+5s\nheal\nkill n1\nkill n2 n3\nstart n1 wipe token=other\n",
     );
     assert_eq!(

@@ -20,11 +20,11 @@ fn each_state_has_a_cause_and_a_calm_run_has_none() {
     assert_eq!(met(&format!("{WRITES}\nwatch r0 as=w\nwait 300ms")), [""; 0]);
     let mut untested = Vec::from_iter(STATES.iter().map(|state| state.name));
     // A write stays in flight while the clients cannot reach n3.
-    let write = "cut n3 | clients\nat 0s put k v via=n3 timeout=10s\nrun 1ms";
+    let write = "partition n3 | clients\nat 0s put k v via=n3 timeout=10s\nrun 1ms";
     for (lines, expected) in [
-        ("cut n2 | n3\nwait 10ms", "partition"),
+        ("partition n2 | n3\nwait 10ms", "partition"),
         (
-            "cut n1 | n2 n3\nput a 1 via=n1 timeout=1s; expect any\nreset n1 | n2 n3\nheal n1 | n2 n3\nwait 1s",
+            "partition n1 | n2 n3\nput a 1 via=n1 timeout=1s; expect any\nreset n1 | n2 n3\nheal n1 | n2 n3\nwait 1s",
             "partition minority-leader election uncommitted-tail",
         ),
         (
@@ -51,7 +51,7 @@ fn each_state_has_a_cause_and_a_calm_run_has_none() {
 fn a_pair_counts_only_at_one_moment_and_during_writes() {
     let has_met = |load: &str, between: &str| {
         let lines =
-            format!("{load}\ncut n2 | n3\nwait 100ms\n{between}\npause n2\nwait 100ms\nheal");
+            format!("{load}\npartition n2 | n3\nwait 100ms\n{between}\npause n2\nwait 100ms\nheal");
         met(&lines).contains(&"partition+stall".to_owned())
     };
     assert!(has_met(WRITES, ""));

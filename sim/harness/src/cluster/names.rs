@@ -16,7 +16,7 @@ use super::Control;
 use super::active_faults::ActiveFault;
 use super::member::Member;
 
-const WRONG_NAME: ActiveFault = ActiveFault::lasting(FaultKind::Cut, &[]);
+const WRONG_NAME: ActiveFault = ActiveFault::lasting(FaultKind::Partition, &[]);
 
 impl Control<'_> {
     /// Begins and ends the faults of the links to members whose names are wrong.

@@ -170,7 +170,7 @@ fn links(strike: &Strike<'_>, host: MemberIndex) -> Sides {
 
 fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
     vec![
-        (from, Action::Cut(sides.clone(), MessageClass::All)),
+        (from, Action::Partition(sides.clone(), MessageClass::All)),
         (until, Action::Heal(Some(sides.clone()))),
     ]
 }

@@ -77,7 +77,7 @@ fn left_behind(strike: &mut Strike<'_>) -> Parts {
         strike.view.sides(&strike.view.others(&strike.members), &strike.members, Direction::Both);
     let Some(sides) = nonempty(sides) else { return Vec::new() };
     vec![
-        (NOW, Action::Cut(sides.clone(), MessageClass::All)),
+        (NOW, Action::Partition(sides.clone(), MessageClass::All)),
         (strike.lasts, draw(strike)),
         (strike.lasts, Action::Heal(Some(sides))),
         (strike.lasts + CATCHES_UP, Action::KillAt(strike.targets(), None)),

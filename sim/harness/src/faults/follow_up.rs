@@ -60,7 +60,7 @@ fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
 fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
     let sides: Sides = strike.view.sides(members, &strike.view.others(members), Direction::Both);
     vec![
-        (from, Action::Cut(sides.clone(), MessageClass::All)),
+        (from, Action::Partition(sides.clone(), MessageClass::All)),
         (from + strike.lasts, Action::Reset(sides.clone())),
         (from + strike.lasts, Action::Heal(Some(sides))),
     ]

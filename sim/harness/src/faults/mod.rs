@@ -62,7 +62,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::Clock(targets, fault) => clock::clock(targets, *fault),
         Action::CopyDisk(copy, of) => damage::copy_disk(copy, of),
         Action::Cores(targets, cores) => processor::cores(targets, *cores),
-        Action::Cut(sides, class) => partition::cut(sides, *class),
+        Action::Partition(sides, class) => partition::partition(sides, *class),
         Action::Disk(targets, fault) => disk::disk(targets, fault),
         Action::Expire(targets, which) => certificate::expire(targets, which),
         Action::HalfOpen(sides) => connection::half_open(sides),

@@ -74,8 +74,10 @@ const NEMESES: &[Nemesis] = &[
         .needs(&[Capability::LinkFaults])
         .draws(Aim::PeerLinks, |strike| {
             let Some(sides) = nonempty(strike.peer_links()) else { return Vec::new() };
-            strike
-                .toggle(&Action::Cut(sides.clone(), MessageClass::All), &Action::Heal(Some(sides)))
+            strike.toggle(
+                &Action::Partition(sides.clone(), MessageClass::All),
+                &Action::Heal(Some(sides)),
+            )
         }),
     Nemesis::new("messages", "messages of one class between a member and the others are lost")
         .takes(&[CLASS, TARGETS, EVERY, FOR])
@@ -110,7 +112,7 @@ pub fn nonempty(sides: Sides) -> Option<Sides> {
 
 fn cut_for(lasts: Duration, cuts: impl IntoIterator<Item = Sides>, class: MessageClass) -> Parts {
     let cuts: Vec<Sides> = cuts.into_iter().filter_map(nonempty).collect();
-    let begin = cuts.iter().map(|sides| (NOW, Action::Cut(sides.clone(), class)));
+    let begin = cuts.iter().map(|sides| (NOW, Action::Partition(sides.clone(), class)));
     begin.chain(cuts.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
 }
 
@@ -157,14 +159,14 @@ fn ring_cuts(members: usize) -> impl Iterator<Item = (usize, usize)> {
     pairs.filter(move |(i, j)| (j - i).min(members - (j - i)) > reach)
 }
 
-/// `cut SIDES [class=CLASS]`.
-pub fn cut(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
+/// `partition SIDES [class=CLASS]`.
+pub fn partition(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
     use FaultEffect::{ByteHeld, ConnectUnanswered, MessageHeld, MessageLost};
     let effects: &[FaultEffect] = match class {
         MessageClass::All => &[MessageHeld, ConnectUnanswered, ByteHeld],
         _ => &[MessageLost],
     };
-    let cut = ActiveFault::lasting(FaultKind::Cut, effects).with(Detail::Class(class));
+    let cut = ActiveFault::lasting(FaultKind::Partition, effects).with(Detail::Class(class));
     let cut = ActiveFault { lifetime: Lifetime::UntilEnded, impairs: Impairs::Link, ..cut };
     let injection = Injection::on_links(sides, move |control, (from, to)| {
         control.world.inject(Fault::Network(NetworkFault::Cut { from, to, class }))?;

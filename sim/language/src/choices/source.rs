@@ -177,7 +177,7 @@ fn pieces(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
         match (letter, open.last_mut()) {
             _ if is_quoted => {}
             ('{', _) => open.push((column, pieces.len(), Vec::new())),
-            // After a space, `|` separates the sides of a link: `cut n1 | n2`.
+            // After a space, `|` separates the sides of a link: `partition n1 | n2`.
             ('|', Some((_, brace, alternatives))) if letters[at - 1].letter != ' ' => {
                 alternatives.push(pieces.split_off(*brace + 1));
                 continue;

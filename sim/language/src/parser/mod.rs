@@ -111,7 +111,7 @@ impl Reader {
         if self.parser.takes("worlds") {
             return self.former_worlds();
         }
-        let (keyword, place) = find_form(&self.parser, "a statement", forms().collect())?;
+        let (keyword, place) = find_form(&mut self.parser, "a statement", forms().collect())?;
         if let Some(what) = self.misplaced(place) {
             return invalid(column, format!("`{keyword}` {what}"));
         }

@@ -111,9 +111,9 @@ fn actions_round_trip() {
         "power-loss all",
         "pause followers",
         "resume any",
-        "cut n1 n2 | rest",
-        "cut leader -> rest class=heartbeats",
-        "cut n1 | clients",
+        "partition n1 n2 | rest",
+        "partition leader -> rest class=heartbeats",
+        "partition n1 | clients",
         "heal",
         "heal n1 -> n2",
         "reset n1 | n2",
@@ -276,7 +276,7 @@ fn foreign_keywords_and_dashed_flags_get_suggestions() {
     refused("sleep 5s", "test:2:1: expected a statement, found `sleep`; did you mean `wait 2s`?");
     refused(
         "at 2s isolate n1",
-        "test:2:7: expected an action, found `isolate`; did you mean `cut leader | rest`?",
+        "test:2:7: expected an action, found `isolate`; did you mean `partition leader | rest`?",
     );
     refused("zebra", "test:2:1: expected a statement (`detsim list statements`), found `zebra`");
     for (given, column) in [
@@ -305,13 +305,13 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused("hael", "test:2:1: expected a statement, found `hael`; did you mean `heal`?");
     refused(
-        "cut n1",
-        "test:2:7: expected `clients`, a member (n1, n2, n3) or all, leader, follower, followers, minority, \
+        "partition n1",
+        "test:2:13: expected `clients`, a member (n1, n2, n3) or all, leader, follower, followers, minority, \
          majority, any, rest, `|` or `->`, found the end of the line",
     );
     refused(
-        "cut n1 -> n2 class=heartbeat",
-        "test:2:14: `class=` takes a class of messages (all, heartbeats, appends, votes, \
+        "partition n1 -> n2 class=heartbeat",
+        "test:2:20: `class=` takes a class of messages (all, heartbeats, appends, votes, \
          read-index, snapshots), found `heartbeat`; did you mean `heartbeats`?",
     );
     refused(
@@ -536,5 +536,17 @@ fn performance_expectations_round_trip() {
     check(
         &format!("cluster p1\n{short}\nexpect p1 ready\n"),
         &format!("cluster p1\n{long}\nexpect p1 ready\n"),
+    );
+}
+
+#[test]
+fn the_former_keyword_cut_means_partition() {
+    check(
+        "cluster n1 n2\ncut n1 | rest\nat 1s cut n1 -> n2 class=votes\n",
+        "cluster n1 n2\npartition n1 | rest\nat 1s partition n1 -> n2 class=votes\n",
+    );
+    check(
+        "cluster partition\ncut partition | rest\n",
+        "cluster partition\npartition partition | rest\n",
     );
 }

@@ -48,9 +48,9 @@ syntax! {
     "resume n1" or "continue": "lets a paused process continue"
     Action::Resume(targets) = ["resume" {targets: TARGETS}];
 
-    "cut leader | rest" or "partition" "isolate" "disconnect" "block": "partitions the network"
-    "cut n1 -> n2 class=heartbeats": "drops one class of raft messages, in one direction"
-    Action::Cut(sides, class) = ["cut" {sides: SIDES}
+    "partition leader | rest" or "isolate" "disconnect" "block": "partitions the network"
+    "partition n1 -> n2 class=heartbeats": "drops one class of raft messages, in one direction"
+    Action::Partition(sides, class) = ["partition" {sides: SIDES}
         {class: Or(Set("class", OneOf("a class of messages", &CLASSES)), MessageClass::All)}],
         needs [if *class == MessageClass::All { LinkFaults } else { MessageClasses }];
 

@@ -32,10 +32,12 @@ pub(crate) fn forms() -> impl Iterator<Item = &'static Form> {
 /// Finds the form whose keyword is next, without taking that word. If the word is another
 /// tool's keyword, the error suggests the equivalent statement.
 pub(crate) fn find_form(
-    parser: &Parser,
+    parser: &mut Parser,
     what: &str,
     forms: Vec<&Form>,
 ) -> Parsed<(&'static str, Place)> {
+    // Files that detsim 0.2.0 wrote have `cut` in place of `partition`.
+    parser.respell("cut", "partition");
     let known = || forms.iter().filter_map(|form| Some((form.keyword?, form.place)));
     known().find(|(word, _)| parser.peek_word() == Some(word)).ok_or_else(|| {
         let found = parser.peek().map(TokenKind::show).unwrap_or_default();

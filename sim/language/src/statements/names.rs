@@ -125,7 +125,9 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     if parser.is_host(&word) {
         return invalid(parser.column(), format!("`{word}` is already declared"));
     }
-    let keywords = super::keywords().chain(TARGET.words()).chain(DISK_FAULT.keywords());
+    // `partition` was a valid name in detsim 0.2.0, and scenarios of that version must stay valid.
+    let statements = super::keywords().filter(|keyword| *keyword != "partition");
+    let keywords = statements.chain(TARGET.words()).chain(DISK_FAULT.keywords());
     if keywords.chain(RESERVED.split(' ')).any(|it| it == word) {
         return invalid(parser.column(), format!("`{word}` is a keyword, not a name"));
     }

@@ -80,6 +80,13 @@ impl Parser {
         self.cursor.rest.pop_front();
     }
 
+    /// Replaces the next token with the word `new` if it is the word `old`.
+    pub fn respell(&mut self, old: &str, new: &str) {
+        if self.peek_word() == Some(old) {
+            self.cursor.rest[0].kind = TokenKind::Word(new.to_owned());
+        }
+    }
+
     /// Leaves a hint for the next token, and for `more` tokens after it.
     fn hint(&mut self, more: usize, hint: Hint) {
         let last = self.cursor.rest.get(more).map_or(self.cursor.end, |token| token.column);

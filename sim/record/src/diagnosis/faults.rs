@@ -172,7 +172,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
 
 fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
     let phrase = match fault.kind {
-        FaultKind::Cut => ["links of # were cut"; 2],
+        FaultKind::Partition => ["links of # were cut"; 2],
         FaultKind::Link => ["links of # were degraded"; 2],
         FaultKind::Connection => ["connections of # were reset"; 2],
         FaultKind::HalfOpen => ["connections of # were left half-open"; 2],
@@ -190,7 +190,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
     };
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
     let members = fault.members.iter().copied().chain(ends).collect();
-    let links = if fault.kind == FaultKind::Cut { &fault.links[..] } else { &[] };
+    let links = if fault.kind == FaultKind::Partition { &fault.links[..] } else { &[] };
     Some(Struck { phrase, members, links })
 }
 

@@ -137,7 +137,8 @@ pub type Effect = BTreeMap<String, u64>;
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
     /// Messages do not pass a link.
-    Cut,
+    #[serde(rename = "cut")]
+    Partition,
     /// A link is degraded.
     Link,
     /// Connections are reset.
@@ -182,7 +183,7 @@ impl FaultKind {
     /// The group of faults that this kind is drawn with. A page has a colour for each group.
     pub const fn group(self) -> &'static str {
         match self {
-            FaultKind::Cut
+            FaultKind::Partition
             | FaultKind::Link
             | FaultKind::Connection
             | FaultKind::HalfOpen

@@ -114,7 +114,7 @@ fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
     for &LastingFault { ref fault, from, to, .. } in &record.history.facts().faults.lasting {
         let is_active = from <= write.invoked && write.completed <= to;
         let is_out = |member: &MemberIndex| match fault.kind {
-            FaultKind::Cut => fault.links.contains(&(Some(write.member), Some(*member))),
+            FaultKind::Partition => fault.links.contains(&(Some(write.member), Some(*member))),
             FaultKind::Pause | FaultKind::Hang => fault.members.contains(member),
             _ => false,
         };

@@ -68,21 +68,21 @@ fn everything_a_failure_does_not_need_is_removed() {
     let text = "seed 7\noption latency=1ms..2ms planted=none\n\
                 cluster n1 n2 n3 n4 n5 snapshot-count=50 pre-vote=false\nstart all\n\
                 workload register clients=8 rate=200/s keys=4\n\
-                at 1.234567s kill n5\nat 3s cut n1 | n2 n3 n4 n5\nat 4.5s start n5\n\
+                at 1.234567s kill n5\nat 3s partition n1 | n2 n3 n4 n5\nat 4.5s start n5\n\
                 at 8s heal n1 | n2 n3 n4 n5\nat 9s pause n2\nrun 60s\nheal\nconverge\ncheck all\n";
     let judge = &mut needing(&[
         "start all",
         "pre-vote=false",
         "workload register",
-        "cut n1",
+        "partition n1",
         "run",
         "check",
     ]);
     let shrunk = shrunk(text, judge);
     assert_eq!(
         shrunk.script.to_string(),
-        "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\nat 10ms cut n1 | n2\n\
-         run 20ms\ncheck all\n"
+        "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\n\
+         at 10ms partition n1 | n2\nrun 20ms\ncheck all\n"
     );
     assert_eq!(shrunk.often, Some(8));
     assert!(shrunk.is_minimal && judge.runs < 100, "{} runs", judge.runs);

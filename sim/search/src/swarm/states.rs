@@ -173,7 +173,7 @@ fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
 
 /// The cuts of links between members.
 fn cuts(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
-    let all = run.history.facts().faults.of_kind(FaultKind::Cut);
+    let all = run.history.facts().faults.of_kind(FaultKind::Partition);
     all.filter(|cut| cut.fault.links.iter().any(|link| matches!(link, (Some(_), Some(_)))))
 }
 

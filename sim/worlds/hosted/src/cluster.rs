@@ -72,7 +72,7 @@ impl<S: Simulator> Cluster<S> {
         state.streams.stream(&format!("application/{}", state.drawn))
     }
 
-    /// Does at once what an `at` line of the scenario could: `kill leader`, `cut n1 | rest`,
+    /// Does at once what an `at` line of the scenario could: `kill leader`, `partition n1 | rest`,
     /// `heal`. The run fails if the scenario is not in a `run` then, or a fault hits nobody.
     ///
     /// # Errors

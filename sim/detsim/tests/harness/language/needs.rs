@@ -16,7 +16,7 @@ fn statements_nemeses_and_workloads_say_what_they_need() {
         ("power-loss n1", "power-loss"),
         ("kill-at n1 after=sync", "crash-points"),
         ("kill-at n1 after=votes", "message-classes"),
-        ("cut n1 | n2 class=votes", "message-classes"),
+        ("partition n1 | n2 class=votes", "message-classes"),
         ("half-open clients -> n1", "link-faults"),
         ("at 1s disk n2 read-only", "disk-faults"),
         ("disk n1 full", "full-disks"),

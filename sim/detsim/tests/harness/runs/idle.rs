@@ -24,7 +24,7 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
         ("kill n1\nstop all", "none of these members was running"),
         ("pause n1\npause all", "all of these members were down or paused"),
         ("pause n1\nstart n1", "n1 is paused"),
-        ("cut n1 | rest", "there is no link between its sides"),
+        ("partition n1 | rest", "there is no link between its sides"),
         ("defragment-offline n1", "n1 runs"),
         ("resign e lease=7", "lease 7 has not won this election"),
     ] {

@@ -110,14 +110,14 @@ fn taking_a_fault_out_of_a_plan_shifts_no_other_draw() {
 #[test]
 fn names_given_by_let_and_roles_become_members_in_the_plan() {
     let record = run_text(
-        "cluster n1 n2 n3\nstart all\nlet old = leader\ncut old | rest\n\
+        "cluster n1 n2 n3\nstart all\nlet old = leader\npartition old | rest\n\
          expect leader in rest within=3s\nput k v via=leader\nheal\nkill old\n",
     );
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     for line in [
         "start n1 n2 n3",
         "let old = n1",
-        "cut n1 | n2 n3",
+        "partition n1 | n2 n3",
         "expect leader in n2 n3 within=3s",
         "put k v via=n2",
         "heal",
@@ -245,7 +245,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
     assert_eq!(record.history.survivors, [0, 1, 2].map(MemberIndex));
     let mut world = FakeWorld::new(1);
     world.is_leaderless = true;
-    let text = "cluster n1 n2 n3\nstart all\ncut n1 | n2 n3\nkill n2\nconverge within=2s\n\
+    let text = "cluster n1 n2 n3\nstart all\npartition n1 | n2 n3\nkill n2\nconverge within=2s\n\
                 check headers\n";
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Undecided);
@@ -262,7 +262,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
 #[test]
 fn the_last_fault_ends_when_nothing_is_broken_any_more() {
     let record = run_text(
-        "cluster n1 n2 n3\nstart all\nwait 1s\ncut n1 | n2\npause n3\nwait 1s\nheal n1 | n2\n\
+        "cluster n1 n2 n3\nstart all\nwait 1s\npartition n1 | n2\npause n3\nwait 1s\nheal n1 | n2\n\
          wait 1s\nresume n3\nwait 1s\n",
     );
     let healed = record.history.healed.expect("healed");
@@ -288,9 +288,11 @@ fn heal_restarts_only_members_killed_by_scheduled_faults() {
 fn an_unsupported_scenario_is_skipped_with_a_reason() {
     let mut world = FakeWorld::new(1);
     world.capabilities.deny(Capability::LinkFaults, "it has no network");
-    let record = run_in("cluster n1 n2\nstart all\nat 1s cut n1 | n2\nrun 2s\n", 1, &mut world);
+    let record =
+        run_in("cluster n1 n2\nstart all\nat 1s partition n1 | n2\nrun 2s\n", 1, &mut world);
     assert_eq!(record.verdict, Verdict::Skipped);
-    let why = "`at 1s cut n1 | n2` at line 3: the loop world cannot break links: it has no network";
+    let why =
+        "`at 1s partition n1 | n2` at line 3: the loop world cannot break links: it has no network";
     assert_eq!(record.reason, why);
     assert!(world.trace().is_empty(), "nothing has started");
     let record = run_text("needs real-processes\ncluster n1\nstart n1\n");

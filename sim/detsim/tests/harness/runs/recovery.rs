@@ -64,7 +64,7 @@ fn a_later_heal_does_not_shorten_the_time_that_a_joining_member_had() {
     let script = &script(
         "option recovery=13s\ncluster n1 n2 n3 strict-reconfig-check=false\nmember n4\n\
          start n1 n2 n3\nexpect n1 n2 n3 ready\nmember-add n4\nkill n3\ndisk n3 lose-log\n\
-         start n4 state=existing\nheal\nconverge\ncut n1 | rest\nheal\nconverge\ncheck all\n",
+         start n4 state=existing\nheal\nconverge\npartition n1 | rest\nheal\nconverge\ncheck all\n",
     );
     let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);

@@ -193,7 +193,8 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
 
 /// Says which voter the probes cannot reach because of a fault, if there is one.
 fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
-    let blocks = |fault: ActiveFault| matches!(fault.kind, FaultKind::Cut | FaultKind::Certificate);
+    let blocks =
+        |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
     let blocked = runner.cluster.faults.links(blocks).filter_map(|link| match link {
         (End::Clients, End::Member(it)) | (End::Member(it), End::Clients) => Some(it),
         _ => None,
@@ -502,8 +503,10 @@ fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
 
 /// Whether the link between two members is cut in either direction.
 fn is_cut(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
-    let cuts =
-        facts.faults.of_kind(FaultKind::Cut).chain(facts.faults.of_kind(FaultKind::Certificate));
+    let cuts = facts
+        .faults
+        .of_kind(FaultKind::Partition)
+        .chain(facts.faults.of_kind(FaultKind::Certificate));
     let mut links = cuts.filter(|it| it.is_active(now)).flat_map(|it| &it.fault.links);
     links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
 }

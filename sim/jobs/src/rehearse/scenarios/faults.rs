@@ -74,10 +74,10 @@ impl Writer<'_> {
 
     pub(super) fn partition(&mut self) {
         self.supervise();
-        lines!(self: "let isolated = follower", "cut isolated | rest");
+        lines!(self: "let isolated = follower", "partition isolated | rest");
         self.wait_for_elections();
         lines!(self: "heal");
-        self.end_with_probes("cut isolated | rest", "heal");
+        self.end_with_probes("partition isolated | rest", "heal");
     }
 
     /// The names of a majority that includes the first member, and those of the rest.

@@ -120,7 +120,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {
             // The backoff goes on over cuts that overlap.
-            FaultKind::Cut | FaultKind::Certificate => {
+            FaultKind::Partition | FaultKind::Certificate => {
                 let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
                 cuts.push((since, to));

@@ -149,8 +149,8 @@ impl AppSwarm<'_> {
                 "kill",
                 fault(format!("kill {names}"), format!("{wait}\ncollect-garbage\nstart {names}")),
             ),
-            ("partition", fault(format!("cut {api} -> {names}"), wait.to_string())),
-            ("broken-watch", fault(format!("cut {api} | {names}"), expiry)),
+            ("partition", fault(format!("partition {api} -> {names}"), wait.to_string())),
+            ("broken-watch", fault(format!("partition {api} | {names}"), expiry)),
         ]);
         if let Some(lease) = controller.lease {
             // The first copy leads, unless an earlier fault has deposed it.

@@ -93,7 +93,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
         let mut old = Client::of(&cluster, &leader);
         let mut other = Client::of(&cluster, &others[0]);
         old.put("key", "before").await?;
-        cluster.inject("cut leader | rest")?;
+        cluster.inject("partition leader | rest")?;
         assert_eq!(old.get("key").await.unwrap_err().code(), Code::DeadlineExceeded);
         retry(async || other.put("key", "during").await).await;
         cluster.inject("heal")?;
@@ -101,7 +101,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
         Ok(())
     };
     let plan = calm("n1 n2 n3", 12).run_seed(1, one(client)).unwrap().plan;
-    assert!(plan.contains(" cut n"), "{plan}");
+    assert!(plan.contains(" partition n"), "{plan}");
 }
 
 #[test]

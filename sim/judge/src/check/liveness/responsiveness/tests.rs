@@ -155,7 +155,7 @@ fn a_member_that_is_not_ready_need_not_answer() {
 
 #[test]
 fn only_faults_on_the_request_path_excuse_a_hang() {
-    let cut = |one: LinkEnd, other: LinkEnd| fault(FaultKind::Cut, &[], &[(one, other)]);
+    let cut = |one: LinkEnd, other: LinkEnd| fault(FaultKind::Partition, &[], &[(one, other)]);
     let of = |member: usize| fault(FaultKind::Disk, &[member], &[]);
     for (fault, is_found) in [
         (of(2), true),
@@ -184,7 +184,7 @@ fn a_cut_lingers_for_as_long_again_as_it_lasted() {
         [(8_000, 2_000, false), (8_000, 10_000, true), (500, 2_000, true)]
     {
         let mut script = led();
-        let cut = fault(FaultKind::Cut, &[], &[(None, Some(MemberIndex(1)))]);
+        let cut = fault(FaultKind::Partition, &[], &[(None, Some(MemberIndex(1)))]);
         change(&mut script, 15_000 - lasted, vec![FaultEvent::Begins(cut)]);
         let ends = FaultEvent::ends(0, Default::default());
         change(&mut script, 15_000, vec![ends]);

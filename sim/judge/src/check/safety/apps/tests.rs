@@ -173,7 +173,7 @@ fn resumed(changed: &str, start: i64, read: Option<&str>) -> Vec<String> {
         op
     };
     let first = watch(&mut script, 1, 2, 1);
-    script.nemesis_event(3, 0, &[begins(1, FaultKind::Cut, 0)]);
+    script.nemesis_event(3, 0, &[begins(1, FaultKind::Partition, 0)]);
     script.fail(first, 4, "connection lost");
     read.into_iter().for_each(|key| _ = script.get(5, 6, key, None, 2));
     watch(&mut script, 7, start, 2);

@@ -45,7 +45,7 @@ fn the_revision_may_decrease_only_across_a_restart() {
     old(&mut script, 30, Some(kv("a", "2", 2, 3, 2)), 3);
     old(&mut script, 40, Some(kv("a", "1", 2, 2, 1)), 2);
     assert_eq!(rules(&script), ["revision-went-back"]);
-    script.nemesis_event(35, 1, &[begins(0, FaultKind::Cut, 1)]);
+    script.nemesis_event(35, 1, &[begins(0, FaultKind::Partition, 1)]);
     assert_eq!(rules(&script), ["revision-went-back"]);
     script.nemesis_event(35, 1, &[FaultEvent::Ended(MemberIndex(1))]);
     fits(&script);

@@ -80,7 +80,7 @@ fn plans_replay_their_runs_event_for_event() {
     for name in [
         "process/kills/crash-loop",
         "process/power/power-loss-all",
-        "partition/cuts/one-way-under-load",
+        "partition/shapes/one-way-under-load",
     ] {
         let text = std::fs::read_to_string(root().join(format!("{name}.scenario")));
         let first = simulate(name, &script(name, &text.expect("it is shipped")), 2);

@@ -27,7 +27,7 @@ use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::{Options, Registry};
 use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
-use detsim::swarm::replaced::successor;
+use detsim::swarm::replaced::{current_name, successor};
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -340,8 +340,14 @@ impl Library {
         if path.is_dir() {
             return Err(Usage(format!("the directory {selected} has no file named *.scenario")));
         }
-        if let Some(now) = name_of(selected).strip_prefix("profiles/").and_then(successor) {
-            return Err(Usage(format!("`{selected}` no longer exists: use `{now}` in its place")));
+        if let Some(stem) = name_of(selected).strip_prefix("profiles/") {
+            if current_name(stem) != stem {
+                return self.matching(&format!("profiles/{}", current_name(stem)));
+            }
+            if let Some(now) = successor(stem) {
+                let what = format!("`{selected}` no longer exists: use `{now}` in its place");
+                return Err(Usage(what));
+            }
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);

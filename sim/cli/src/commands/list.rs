@@ -20,7 +20,7 @@ use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 
 /// The groups of built-in scenarios that test detsim and detcd themselves, and not etcd.
-const OWN_TESTS: [&str; 4] = ["exemptions/", "findings/", "near-miss/", "planted/"];
+const OWN_TESTS: [&str; 4] = ["exemptions/", "near-miss/", "planted/", "regressions/"];
 
 /// The options that only test detcd's internals.
 const INTERNAL: [&str; 10] = [

@@ -65,7 +65,11 @@ fn a_command_in_which_nothing_ran_is_undecided_whatever_is_muted() {
 fn only_a_shipped_scenario_that_is_not_named_may_be_skipped() {
     let workdir = team("shipped", &skipped());
     workdir.check("run ci/good.scenario mixed --seed 1", 0, &[" skipped"]);
-    workdir.check("run ci/good.scenario process/servers-exchanged --seed 1", 6, &["untested"]);
+    workdir.check(
+        "run ci/good.scenario process/switch-server-implementation --seed 1",
+        6,
+        &["untested"],
+    );
     std::fs::rename(workdir.0.join("ci"), workdir.0.join("scenarios")).unwrap();
     workdir.check("--seed 1", 6, &["untested in it"]);
 }

@@ -73,9 +73,16 @@ fn a_profile_that_is_gone_names_what_replaces_it() {
     let workdir = Workdir::new("replaced-profiles");
     for (former, now) in [
         ("profiles/faults/disk-errors", "profiles/disks"),
-        ("profiles/a-long-tail-is-overwritten", "incidents/a-long-tail-is-overwritten"),
+        ("profiles/a-long-tail-is-overwritten", "incidents/stale-entries-overwritten"),
     ] {
         workdir.check(&format!("sweep {former}"), 2, &[&format!("use `{now}`")]);
         workdir.check(&format!("sweep {now} --dry-run"), 0, &["check all"]);
     }
+}
+
+#[test]
+fn a_renamed_profile_keeps_its_former_name() {
+    let workdir = Workdir::new("renamed-profiles");
+    let scenario = |name| workdir.check(&format!("sweep profiles/{name} --dry-run"), 0, &[]);
+    assert_eq!(scenario("rights-that-end"), scenario("revoked-permissions"));
 }

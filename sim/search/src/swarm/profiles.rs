@@ -25,7 +25,7 @@ use super::apps::Baseline;
 use super::goals::{COVERED, GOALS};
 use super::lineup::Turn;
 use super::names;
-use super::replaced::successor;
+use super::replaced::{current_name, successor};
 use super::states::STATES;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
@@ -241,7 +241,7 @@ impl SwarmProfile {
                 let nemeses =
                     VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]).chain(parts);
                 for name in list.split(',').filter(|name| successor(name).is_none()) {
-                    match known("nemesis", name, nemeses.clone())? {
+                    match known("nemesis", current_name(name), nemeses.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
                         nemesis => self.without.push(nemesis),
                     }

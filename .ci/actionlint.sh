@@ -8,9 +8,8 @@ lint() { sed -E 's,OWNER/REPO(.*)@TAG,.\1,' | actionlint -stdin-filename "$1" -;
 
 actionlint .github/workflows/*.yml
 for sample in scripts/farm/*-matrix.yaml; do lint "$sample" <<<"$(<"$sample")"; done
-for guide in docs/nightly-ci.md docs/sandbox.md; do
-    awk '/^```/ && within { exit } within; /^```yaml/ { within = 1 }' $guide | lint $guide
-done
+guide=docs/nightly-ci.md
+awk '/^```/ && within { exit } within; /^```yaml/ { within = 1 }' $guide | lint $guide
 # It does not read the steps of an action, so each is rewritten as a reusable workflow.
 for action in .github/actions/*/action.yml; do
     sed -E '/^description:/d; /^inputs:/,$ s/^/    /

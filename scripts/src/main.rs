@@ -21,9 +21,10 @@ fn main() -> ExitCode {
         ["jobs", ref arguments @ ..] => ci::run(root, arguments),
         ["ignored", jobs] => tree().and_then(|tree| print_ignored(&tree, jobs)),
         ["tidy"] => tree().map(|tree| is_tidy(&tree)),
-        ["coverage", seeds] if let Some(seeds) = coverage::seeds(seeds) => {
-            coverage::run(root, seeds).map(|()| true)
-        }
+        ["coverage", seeds] => match coverage::seeds(seeds) {
+            Some(seeds) => coverage::run(root, seeds).map(|()| true),
+            None => Err(USAGE.to_owned()),
+        },
         _ => Err(USAGE.to_owned()),
     };
     match has_passed {

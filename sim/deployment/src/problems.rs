@@ -139,14 +139,16 @@ fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
     );
     let place = member.place_of(FLAG);
     Some(match entry {
-        None if let Some((meant, _)) = listed.iter().find(|(_, url)| *url == own) => {
-            let remedy = Remedy::new(
-                "Give each member the name that it has in initial-cluster.",
-                [member.edit("name", meant)],
-            );
-            member.place_of("name").doubt(format!("{FLAG} lists {name} as {meant}."), remedy)
-        }
-        None => place.doubt(format!("{FLAG} does not list {name}."), all),
+        None => match listed.iter().find(|(_, url)| *url == own) {
+            Some((meant, _)) => {
+                let remedy = Remedy::new(
+                    "Give each member the name that it has in initial-cluster.",
+                    [member.edit("name", meant)],
+                );
+                member.place_of("name").doubt(format!("{FLAG} lists {name} as {meant}."), remedy)
+            }
+            None => place.doubt(format!("{FLAG} does not list {name}."), all),
+        },
         Some(entry) if !url::is_routable(url::host(&own)) && url::is_routable(url::host(entry)) => {
             let edit = member.edit("initial-advertise-peer-urls", entry);
             let remedy = Remedy::new(

@@ -215,13 +215,17 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
 
 /// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
 fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
+    if !run.findings.is_empty() {
+        return (Verdict::Undecided, String::new());
+    }
+    if let Some(excuse) = excuse {
+        return (Verdict::Undecided, excuse.reason);
+    }
     // A member that does not stop or recover ends its run. The part that ran is still a test.
     let is_hang =
         |label: &Label| label.finding.is(Rule::DoesNotStop) || label.finding.is(Rule::Stuck);
     let is_known_hang = run.labels.iter().any(is_hang);
     match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
-        _ if !run.findings.is_empty() => (Verdict::Undecided, String::new()),
-        _ if let Some(excuse) = excuse => (Verdict::Undecided, excuse.reason),
         (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
         (Ending::CutShort(why), _) if !is_known_hang => (Verdict::Undecided, why.clone()),
         (_, Some(report)) => (Verdict::Undecided, why_undecided(&run.policy, report)),

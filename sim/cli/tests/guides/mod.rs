@@ -122,7 +122,8 @@ fn follow(name: &str, document: &str, is_full: bool) -> Vec<String> {
             ["console"] | ["console", "etcd" | "full"] => shell.transcript(&body),
             ["sh"] => shell.parse(&body),
             [_] => continue,
-            ["rust", from] if let Some(file) = from.strip_prefix("from=") => {
+            ["rust", from] if from.starts_with("from=") => {
+                let file = &from["from=".len()..];
                 let source = std::fs::read_to_string(root().join(file)).unwrap();
                 let patterns = [&[ANY], &body[..], &[ANY]].concat();
                 if lines_match(&patterns, &source.lines().collect::<Vec<_>>()) {

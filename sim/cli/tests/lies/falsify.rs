@@ -215,8 +215,9 @@ fn walk(value: &Value, place: Place<'_>, offer: &mut dyn FnMut(Place<'_>, &str, 
     }
     let (pointer, name) = place;
     match value {
-        Value::Array(items) if let Some(last) = items.last() => {
-            walk(last, (&format!("{pointer}/{}", items.len() - 1), name), offer)
+        Value::Array(items) if !items.is_empty() => {
+            let last = items.len() - 1;
+            walk(&items[last], (&format!("{pointer}/{last}"), name), offer)
         }
         // Maps have data for keys, such as the names of metrics.
         Value::Object(fields) if !name.contains("Metrics.") => {
@@ -254,9 +255,9 @@ fn others(value: &Value) -> Vec<(&'static str, Value)> {
             };
             vec![("replaced", json!(other)), ("emptied", json!(""))]
         }
-        Value::Array(items) if let [first, rest @ ..] = &items[..] => vec![
-            ("without its first", json!(rest)),
-            ("with one twice", json!([std::slice::from_ref(first), items].concat())),
+        Value::Array(items) if !items.is_empty() => vec![
+            ("without its first", json!(items[1..])),
+            ("with one twice", json!([&items[..1], items].concat())),
         ],
         Value::Array(_) => vec![
             ("with a name", json!(["made up"])),

@@ -291,7 +291,7 @@ impl<'a> Reader<'a> {
                 Some('r') => '\r',
                 Some('b') => '\u{8}',
                 Some('f') => '\u{c}',
-                Some('u') if let Some(coded) = self.code_point() => coded,
+                Some('u') => self.code_point().unwrap_or('u'),
                 Some(other) => other,
                 None => return self.fail("unterminated string"),
             });

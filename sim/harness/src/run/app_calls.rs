@@ -160,11 +160,13 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             let calls = between_apps.get_or_insert_default();
             to_apps.insert(name, calls.invoke(ClientId(index as u32), callee, call, now));
         }
-        AppEvent::Completed(name, outcome) if let Some(op) = to_apps.remove(&name) => {
+        AppEvent::Completed(name, outcome) if to_apps.contains_key(&name) => {
+            let op = to_apps.remove(&name).expect("the call is open");
             runner.kept.answered(&outcome);
             between_apps.get_or_insert_default().complete(op, outcome, now);
         }
-        AppEvent::Watched(name, message) if let Some(&op) = to_apps.get(&name) => {
+        AppEvent::Watched(name, message) if to_apps.contains_key(&name) => {
+            let op = to_apps[&name];
             runner.kept.watched(&message);
             between_apps.get_or_insert_default().watched.push(Watched { op, at: now, message });
         }

@@ -167,7 +167,8 @@ fn execute(
             }
             Stop::Harness(what) => Stop::Harness(locate(what)),
             Stop::Impossible(what) => runner.unmet("possible", locate(what)),
-            Stop::Failed if let Some(deviation) = runner.execution.deviations.last_mut() => {
+            Stop::Failed if !runner.execution.deviations.is_empty() => {
+                let deviation = runner.execution.deviations.last_mut().expect("there is one");
                 deviation.statement = label(&steps[..executed], step);
                 // The statement's text does not tell one round from another.
                 if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {

@@ -265,10 +265,8 @@ impl Subject<'_> {
             }
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
-            Step::DiskLoss | Step::Replacement | Step::SecondCluster
-                if let Some(remedy) = self.guard() =>
-            {
-                remedy
+            Step::DiskLoss | Step::Replacement | Step::SecondCluster if self.guard().is_some() => {
+                self.guard().expect("there is one")
             }
             Step::Partition
                 if members.iter().any(|member| is_off(member, "pre-vote"))

@@ -303,17 +303,17 @@ impl<'a> Round<'a> {
         self.describe(step, run, &mut judged.row);
         let excuse = (step == Step::Runbook && !summary.verdict.is_green())
             .then(|| observed.scripts.excuse(&self.subject));
-        match summary.verdict {
+        match (summary.verdict, excuse.flatten()) {
             _ if is_open => return judged.say(Outcome::Undecided, "This run rests on a guess."),
-            Verdict::Skipped | Verdict::Undecided => return judged.worsen(Outcome::Undecided),
-            Verdict::Harness => {
+            (Verdict::Skipped | Verdict::Undecided, _) => return judged.worsen(Outcome::Undecided),
+            (Verdict::Harness, _) => {
                 judged.verdict = Verdict::Harness;
                 return judged.worsen(Outcome::Undecided);
             }
-            _ if let Some(excuse) = excuse.flatten() => {
+            (_, Some(excuse)) => {
                 return judged.add(Outcome::Undecided, excuse);
             }
-            failure if !failure.is_green() => {
+            (failure, None) if !failure.is_green() => {
                 (judged.row.outcome, judged.verdict) = (Outcome::Failed, failure)
             }
             _ if step.forbids_elections() && observed.has_election => {

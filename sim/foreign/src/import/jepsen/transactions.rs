@@ -108,14 +108,13 @@ fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
 }
 
 fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
-    let step = |step| match Edn::list(step) {
-        Some([kind, key, value]) if let Some(kind) = MicroOpKind::of(kind) => {
-            Ok(Step { kind, key, value })
+    let step = |step| {
+        let parts = Edn::list(step).unwrap_or_default();
+        match (parts.first().and_then(MicroOpKind::of), parts) {
+            (Some(kind), [_, key, value]) => Ok(Step { kind, key, value }),
+            (Some(kind @ MicroOpKind::Read), [_, key]) => Ok(Step { kind, key, value: &Edn::Nil }),
+            _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
         }
-        Some([kind, key]) if MicroOpKind::of(kind) == Some(MicroOpKind::Read) => {
-            Ok(Step { kind: MicroOpKind::Read, key, value: &Edn::Nil })
-        }
-        _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
     };
     let steps = value.list().ok_or_else(|| format!("`{value}` as a transaction"));
     steps.and_then(|steps| steps.iter().map(step).collect())

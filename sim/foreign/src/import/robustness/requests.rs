@@ -17,26 +17,27 @@ const HASHED_FROM: usize = 20;
 
 /// Converts a request. Leases do not expire, as in the model of the tests.
 pub(super) fn call(request: &Request) -> Result<Call, String> {
-    let Request {
-        r#type, range: read, txn: transaction, lease_grant, lease_revoke, compact, ..
-    } = request;
-    Ok(match r#type.as_str() {
-        "range" if let Some(read) = read => Call::Range(range(read)),
-        "txn" if let Some(transaction) = transaction => Call::Txn(Box::new(txn(transaction)?)),
-        "leaseGrant" if let Some(lease) = lease_grant => {
-            Call::LeaseGrant { id: lease.id, ttl_s: ENDLESS_TTL_S }
-        }
-        "leaseRevoke" if let Some(lease) = lease_revoke => Call::LeaseRevoke { id: lease.id },
-        "compact" if let Some(compact) = compact => {
-            Call::Compact { revision: compact.revision, physical: false }
-        }
-        "defragment" => Call::Defragment,
-        other => {
-            return Err(format!(
-                "a request of type `{other}`; supported are range, txn, leaseGrant, leaseRevoke, \
-                 compact and defragment, each with its field"
-            ));
-        }
+    let call = match request.r#type.as_str() {
+        "range" => request.range.as_ref().map(range).map(Call::Range),
+        "txn" => request.txn.as_ref().map(txn).transpose()?.map(Box::new).map(Call::Txn),
+        "leaseGrant" => request
+            .lease_grant
+            .as_ref()
+            .map(|it| Call::LeaseGrant { id: it.id, ttl_s: ENDLESS_TTL_S }),
+        "leaseRevoke" => request.lease_revoke.as_ref().map(|it| Call::LeaseRevoke { id: it.id }),
+        "compact" => request
+            .compact
+            .as_ref()
+            .map(|it| Call::Compact { revision: it.revision, physical: false }),
+        "defragment" => Some(Call::Defragment),
+        _ => None,
+    };
+    call.ok_or_else(|| {
+        format!(
+            "a request of type `{}`; supported are range, txn, leaseGrant, leaseRevoke, compact and \
+             defragment, each with its field",
+            request.r#type
+        )
     })
 }
 

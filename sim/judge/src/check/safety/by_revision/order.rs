@@ -137,7 +137,7 @@ fn key(operation: &Operation) -> Option<&[u8]> {
         Call::Range(it) => &it.key,
         Call::DeleteRange(it) => &it.key,
         Call::Watch(it) => &it.key,
-        Call::Txn(txn) if let Some(it) = txn.compare.first() => &it.key,
+        Call::Txn(txn) if !txn.compare.is_empty() => &txn.compare[0].key,
         call => &puts(call).next()?.key,
     };
     Some(&key.0)

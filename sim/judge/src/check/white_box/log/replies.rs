@@ -128,15 +128,15 @@ impl<'a> Claims<'a> {
             }
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
-            (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match text.as_str() {
-                CORRUPT => claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt)),
-                NOT_DOWNGRADING => {
+            (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match (text.as_str(), call) {
+                (CORRUPT, _) => claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt)),
+                (NOT_DOWNGRADING, _) => {
                     claim(Rule::FalseError, local(), |it| it.is_downgrading != Some(true))
                 }
-                text if let Call::Concurrency(call) = call => {
+                (text, Call::Concurrency(call)) => {
                     self.of_service_error(operation, call, bare(text))
                 }
-                DOWNGRADING => {
+                (DOWNGRADING, _) => {
                     claim(Rule::WrongStatus, local(), |it| it.is_downgrading != Some(false))
                 }
                 _ => None,

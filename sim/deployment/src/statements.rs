@@ -83,7 +83,7 @@ impl Deployment {
         match detsim_language::parse(
             "",
             &format!("cluster {}\nstart all", own.join(" ")),
-            Vocabulary::EMPTY,
+            Vocabulary::default(),
         ) {
             Ok(_) => own,
             Err(_) => (1..=own.len()).map(|number| format!("n{number}")).collect(),

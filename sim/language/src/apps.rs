@@ -2,7 +2,7 @@
 //! runs beside the cluster.
 
 use super::ast::{Action, Target};
-use super::value::{Parameter, ValueType, parameter};
+use super::value::{Parameter, ValueType, parameter, switch};
 
 /// The parameters of `app`.
 pub const PARAMETERS: [Parameter; 9] = [
@@ -13,19 +13,16 @@ pub const PARAMETERS: [Parameter; 9] = [
     ),
     parameter("files", ValueType::Text, "the files that the program reads, separated by commas"),
     parameter("restart", ValueType::Duration, "restarts the program this long after it exits"),
-    parameter(
+    switch(
         "service",
-        ValueType::Switch,
         "restarts it if a fault makes its start fail, and allows any exit code after SIGTERM",
     ),
-    parameter(
+    switch(
         "kubernetes",
-        ValueType::Switch,
         "it is `kube-apiserver`: adds its flags, and gives each other application a `KUBECONFIG`",
     ),
-    parameter(
+    switch(
         "store",
-        ValueType::Switch,
         "it serves etcd's API on port 2379, and gets all workloads and requests in place of members",
     ),
     parameter("cpus", ValueType::Count, "how many processors it sees in a simulated world"),

@@ -10,7 +10,7 @@ use detsim_kernel::seed::RandomSource;
 use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
 
 use super::performance::PerformanceExpectation;
-use super::value::{Settings, word_for};
+use super::value::Settings;
 use crate::capability::Capability;
 use crate::fault::{
     BackupDamage, ClockFault, CrashPoint, DiskFault, DiskModel, MessageClass, Stall,
@@ -213,6 +213,14 @@ pub enum Statement {
 }
 
 impl Statement {
+    /// The action that the statement performs now, or schedules with `at`.
+    pub fn action(&self) -> Option<&Action> {
+        match self {
+            Statement::Do(action) | Statement::At(_, action) => Some(action),
+            _ => None,
+        }
+    }
+
     /// The flags that it gives to members.
     pub fn flags(&self) -> &[Flag] {
         match self {
@@ -721,19 +729,6 @@ impl AlarmOf {
     /// The alarms by keyword.
     pub const WORDS: [(&'static str, Alarm); 2] =
         [("nospace", Alarm::NoSpace), ("corrupt", Alarm::Corrupt)];
-
-    /// The keyword for an alarm without a member.
-    pub const NOBODY: &'static str = "nobody";
-
-    /// The alarm's keyword.
-    pub fn word(&self) -> &'static str {
-        word_for(&AlarmOf::WORDS, &self.alarm)
-    }
-
-    /// The member's name, or `nobody`.
-    pub fn whose(&self) -> &str {
-        self.member.as_deref().unwrap_or(AlarmOf::NOBODY)
-    }
 }
 
 /// What ranges can be sorted by.

@@ -61,11 +61,6 @@ impl Capability {
     pub fn name(self) -> &'static str {
         Capability::NAMES[self as usize]
     }
-
-    /// The capability with this name.
-    pub fn named(name: &str) -> Option<Capability> {
-        Capability::ALL.iter().copied().find(|it| it.name() == name)
-    }
 }
 
 /// What a world can do, and why it cannot do the rest.

@@ -32,6 +32,13 @@ pub struct SyntaxError {
     pub problem: Problem,
 }
 
+impl SyntaxError {
+    /// An error with a message of its own, at a 1-based line and column.
+    pub fn invalid(file: &str, line: u32, column: u32, what: impl Into<String>) -> SyntaxError {
+        SyntaxError { file: file.to_owned(), line, column, problem: Problem::Invalid(what.into()) }
+    }
+}
+
 impl fmt::Display for SyntaxError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}: ", self.file, self.line, self.column)?;
@@ -68,7 +75,7 @@ pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Opt
     let bound = (found.chars().count().max(3) / 3).min(3);
     legal
         .into_iter()
-        .map(|word| (edit_distance(found, word), word))
+        .map(|word| (strsim::osa_distance(found, word), word))
         .filter(|(distance, word)| *distance <= bound && *word != found)
         .min()
         .map(|(_, word)| word.to_owned())
@@ -77,29 +84,6 @@ pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Opt
 /// The end of an error message that suggests the [`nearest`] legal word; empty if there is none.
 pub fn did_you_mean<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> String {
     nearest(found, legal).map_or_else(String::new, |word| format!("; did you mean `{word}`?"))
-}
-
-/// Insertions, deletions, replacements and swaps of neighbours that turn one word into another.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let from: Vec<char> = from.chars().collect();
-    let to: Vec<char> = to.chars().collect();
-    let mut rows = vec![vec![0; to.len() + 1]; from.len() + 1];
-    for (i, row) in rows.iter_mut().enumerate() {
-        row[0] = i;
-    }
-    rows[0] = (0..=to.len()).collect();
-    for i in 1..=from.len() {
-        for j in 1..=to.len() {
-            let replaced = rows[i - 1][j - 1] + usize::from(from[i - 1] != to[j - 1]);
-            let mut best = replaced.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
-            let swapped = i > 1 && j > 1 && from[i - 1] == to[j - 2] && from[i - 2] == to[j - 1];
-            if swapped {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            rows[i][j] = best;
-        }
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]

@@ -4,13 +4,15 @@
 
 use std::net::IpAddr;
 
+use crate::value::meant;
+
 /// Short names that scripts use for long flags.
 pub const SHORT: [(&str, &str); 2] =
     [("state", "initial-cluster-state"), ("token", "initial-cluster-token")];
 
 /// The flag that a name stands for.
 pub fn long(name: &str) -> &str {
-    SHORT.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long)
+    meant(&SHORT, name).unwrap_or(name)
 }
 
 /// The name that scripts use for a flag.

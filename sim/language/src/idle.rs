@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Vocabulary;
 use super::ast::{Action, Expect, Named, Script, Statement};
-use super::error::{Problem, SyntaxError};
+use super::error::SyntaxError;
 use super::value::show_duration;
 
 /// Rejects a script with statements that can never take effect. `file` is only used in errors.
@@ -20,15 +20,13 @@ pub fn refuse_idle(
     script: &Script,
     vocabulary: Vocabulary,
 ) -> Result<(), Vec<SyntaxError>> {
-    let errors = find(script, vocabulary).into_iter().map(|(line, what)| {
-        let problem = Problem::Invalid(what);
-        SyntaxError { file: file.to_owned(), line, column: 1, problem }
-    });
-    let errors: Vec<SyntaxError> = errors.collect();
+    let error = |(line, what)| SyntaxError::invalid(file, line, 1, what);
+    let errors = Vec::from_iter(find(script, vocabulary).into_iter().map(error));
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
 /// Statements that still need time to pass, with their line numbers.
+#[derive(Default)]
 struct Waiting<'a> {
     vocabulary: Vocabulary,
     /// A plan's faults are generated, so shortening its `run` is expected to drop some.
@@ -43,14 +41,7 @@ struct Waiting<'a> {
 /// Returns the line number and error message of each statement that can never take effect.
 fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
     let is_plan = script.statements().any(|(_, it)| matches!(it, Statement::Seed(_)));
-    let mut waiting = Waiting {
-        vocabulary,
-        is_plan,
-        timed: Vec::new(),
-        nemeses: Vec::new(),
-        workloads: Vec::new(),
-        problems: Vec::new(),
-    };
+    let mut waiting = Waiting { vocabulary, is_plan, ..Waiting::default() };
     for (line, statement) in script.statements() {
         match statement {
             Statement::At(after, _) => waiting.timed.push((line, *after)),
@@ -177,11 +168,7 @@ fn takes_time(statement: &Statement) -> bool {
 /// Detects a script that uses a cluster but never starts a member.
 fn never_started(script: &Script) -> Option<(u32, String)> {
     let starts = |statement: &Statement| {
-        let action = match statement {
-            Statement::Do(action) | Statement::At(_, action) => action,
-            _ => return false,
-        };
-        matches!(action, Action::Start(_) | Action::Restart(_))
+        matches!(statement.action(), Some(Action::Start(_) | Action::Restart(_)))
     };
     let needs_members = |statement: &Statement| {
         matches!(
@@ -192,8 +179,7 @@ fn never_started(script: &Script) -> Option<(u32, String)> {
                 | Statement::Check { .. }
         )
     };
-    let mut statements = script.statements();
-    if statements.any(|(_, statement)| starts(statement)) {
+    if script.statements().any(|(_, statement)| starts(statement)) {
         return None;
     }
     let (line, _) = script.statements().find(|(_, statement)| needs_members(statement))?;

@@ -57,9 +57,10 @@ impl Scanner<'_> {
         self.letters.next()
     }
 
-    /// Consumes a string and its closing quote. The opening quote is already consumed.
+    /// Consumes a string with both of its quotes.
     fn quoted(&mut self) -> Result<String, (u32, String)> {
-        let opened = self.column - 1;
+        let opened = self.column;
+        self.next();
         let mut text = String::new();
         loop {
             match self.next() {
@@ -113,11 +114,7 @@ pub(crate) fn lex(line: &str) -> Result<Lexed, (u32, String)> {
                 letters.next();
                 tokens.push(Token { column, kind: TokenKind::Semicolon });
             }
-            '"' => {
-                letters.next();
-                let kind = TokenKind::Quoted(letters.quoted()?);
-                tokens.push(Token { column, kind });
-            }
+            '"' => tokens.push(Token { column, kind: TokenKind::Quoted(letters.quoted()?) }),
             _ => tokens.push(Token { column, kind: word(&mut letters)? }),
         }
         end = letters.column;
@@ -125,35 +122,18 @@ pub(crate) fn lex(line: &str) -> Result<Lexed, (u32, String)> {
     Ok(Lexed { tokens, comment: None, end })
 }
 
+/// Reads a word, or a setting if the word begins with `name=`.
 fn word(letters: &mut Scanner<'_>) -> Result<TokenKind, (u32, String)> {
     let mut text = String::new();
-    while let Some(letter) = letters.peek() {
-        if letter.is_whitespace() || matches!(letter, ';' | '"') {
-            break;
-        }
-        letters.next();
-        if letter == '=' && is_setting_name(&text) {
-            return setting(text, letters);
-        }
-        text.push(letter);
+    while letters.peek().is_some_and(|next| !next.is_whitespace() && !matches!(next, ';' | '"')) {
+        text.extend(letters.next());
     }
-    Ok(TokenKind::Word(text))
-}
-
-fn setting(name: String, letters: &mut Scanner<'_>) -> Result<TokenKind, (u32, String)> {
-    if letters.peek() == Some('"') {
-        letters.next();
-        return Ok(TokenKind::Setting { name, value: letters.quoted()?, quoted: true });
-    }
-    let mut value = String::new();
-    while let Some(letter) = letters.peek() {
-        if letter.is_whitespace() || matches!(letter, ';' | '"') {
-            break;
-        }
-        value.push(letter);
-        letters.next();
-    }
-    Ok(TokenKind::Setting { name, value, quoted: false })
+    let Some((name, value)) = text.split_once('=').filter(|(name, _)| is_setting_name(name)) else {
+        return Ok(TokenKind::Word(text));
+    };
+    let quoted = value.is_empty() && letters.peek() == Some('"');
+    let value = if quoted { letters.quoted()? } else { value.to_owned() };
+    Ok(TokenKind::Setting { name: name.to_owned(), value, quoted })
 }
 
 #[cfg(test)]

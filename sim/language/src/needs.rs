@@ -7,10 +7,6 @@ use crate::statements::script::STATEMENT;
 use crate::value::Entry;
 use crate::{Script, Vocabulary};
 
-/// The options that a world must not ignore.
-const OF_OPTIONS: [(&str, Capability); 2] =
-    [("go-variables", Capability::GoVariables), ("tls", Capability::RealProcesses)];
-
 /// A capability, and the statement that needs it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Need<'a> {
@@ -39,9 +35,6 @@ pub fn statement_needs(statement: &Statement, vocabulary: Vocabulary) -> Vec<Cap
     let mut needed = match statement {
         Statement::Nemesis(nemesis) => declared(vocabulary.nemeses, nemesis),
         Statement::Workload(workload) => declared(vocabulary.workloads, workload),
-        Statement::Option(options) => {
-            OF_OPTIONS.iter().filter(|it| options.has(it.0)).map(|it| it.1).collect()
-        }
         _ => Vec::new(),
     };
     needed.extend((STATEMENT.needs)(statement));

@@ -59,22 +59,23 @@ pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], meant: &T) -> &'stati
 impl ValueType {
     /// A description for error messages.
     pub fn describe(self) -> String {
-        match self {
-            ValueType::Count => "a whole number like `16`".to_owned(),
-            ValueType::Integer => "a whole number like `-7`".to_owned(),
-            ValueType::Rate => "a rate like `200/s`".to_owned(),
-            ValueType::Ramp => "a rate like `200/s`, or a ramp like `100/s..1000/s`".to_owned(),
-            ValueType::Duration => "a duration like `1.5s`".to_owned(),
-            ValueType::Span => "a duration or a range like `5s..15s`".to_owned(),
-            ValueType::Percent => "a percentage like `2.5%`".to_owned(),
-            ValueType::Size => "a size like `64KB`".to_owned(),
-            ValueType::Text => "a value".to_owned(),
-            ValueType::Assignments => "a list like `NAME=4,OTHER=64KB`".to_owned(),
+        let description = match self {
+            ValueType::Count => "a whole number like `16`",
+            ValueType::Integer => "a whole number like `-7`",
+            ValueType::Rate => "a rate like `200/s`",
+            ValueType::Ramp => "a rate like `200/s`, or a ramp like `100/s..1000/s`",
+            ValueType::Duration => "a duration like `1.5s`",
+            ValueType::Span => "a duration or a range like `5s..15s`",
+            ValueType::Percent => "a percentage like `2.5%`",
+            ValueType::Size => "a size like `64KB`",
+            ValueType::Text => "a value",
+            ValueType::Assignments => "a list like `NAME=4,OTHER=64KB`",
             ValueType::Words(words) => {
-                format!("one or more of {}, separated by commas", words.join(", "))
+                return format!("one or more of {}, separated by commas", words.join(", "));
             }
-            ValueType::Switch => "no value".to_owned(),
-        }
+            ValueType::Switch => "no value",
+        };
+        description.to_owned()
     }
 
     /// Reads a value.
@@ -82,9 +83,7 @@ impl ValueType {
         match self {
             ValueType::Count => digits(text).map(Value::Count),
             ValueType::Integer => {
-                let digits = text.strip_prefix('-').unwrap_or(text);
-                let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-                text.parse().ok().filter(|_| is_plain).map(Value::Integer)
+                text.parse().ok().filter(|_| !text.starts_with('+')).map(Value::Integer)
             }
             ValueType::Rate => rate(text).map(Value::Rate),
             ValueType::Ramp => match text.split_once("..") {
@@ -169,13 +168,22 @@ pub struct Parameter {
     pub meaning: &'static str,
 }
 
-/// A statement parameter without a default.
-pub(super) const fn parameter(
-    name: &'static str,
-    kind: ValueType,
-    meaning: &'static str,
-) -> Parameter {
+impl Parameter {
+    /// The same parameter with a default, which is written as in a script.
+    #[must_use]
+    pub const fn with_default(self, default: &'static str) -> Parameter {
+        Parameter { default, ..self }
+    }
+}
+
+/// A parameter without a default.
+pub const fn parameter(name: &'static str, kind: ValueType, meaning: &'static str) -> Parameter {
     Parameter { name, kind, default: "", meaning }
+}
+
+/// A parameter that is written as a single word, and is off unless it is written.
+pub const fn switch(name: &'static str, meaning: &'static str) -> Parameter {
+    parameter(name, ValueType::Switch, meaning)
 }
 
 /// A workload or nemesis that scripts can name.
@@ -279,11 +287,10 @@ impl Settings {
 }
 
 pub(crate) fn digits(text: &str) -> Option<u64> {
-    let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    plain.then(|| text.parse().ok()).flatten()
+    text.parse().ok().filter(|_| !text.starts_with('+'))
 }
 
-fn rate(text: &str) -> Option<u64> {
+pub(crate) fn rate(text: &str) -> Option<u64> {
     digits(text.strip_suffix("/s")?)
 }
 

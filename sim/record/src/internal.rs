@@ -125,8 +125,7 @@ pub struct Committed {
     /// The cluster ID. A run may have several clusters, each with its own log.
     pub cluster: u64,
     /// The cluster's number in the run: 0 for the original, higher for restored clusters.
-    #[serde(default)]
-    #[serde(rename = "era")]
+    #[serde(default, rename = "era")]
     pub generation: usize,
     /// Its index.
     pub index: u64,
@@ -176,14 +175,13 @@ pub struct Applied {
 /// A member's full replicated state after an entry, for comparison with the model. Recorded for
 /// every running member at the end of a run, and when two members diverge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Sample {
     /// When.
-    #[serde(default)]
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
     /// Which of the run's clusters, as in `Committed`.
-    #[serde(default)]
     #[serde(rename = "era")]
     pub generation: usize,
     /// The member's index.
@@ -199,10 +197,8 @@ pub struct Sample {
     /// Leases in ascending order: ID and granted TTL in seconds.
     pub leases: Vec<(i64, i64)>,
     /// Members in ascending order.
-    #[serde(default)]
     pub members: Vec<MemberEntry>,
     /// Active alarms.
-    #[serde(default)]
     pub alarms: Vec<AlarmEntry>,
 }
 
@@ -332,6 +328,7 @@ pub struct FileStats {
 
 /// A member's resource usage and the world's matching counts, sampled about once a second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ResourceSample {
     /// When.
     pub at: Time,
@@ -354,28 +351,20 @@ pub struct ResourceSample {
     /// The largest apply lag at which a client's write was accepted.
     pub taken_behind: u64,
     /// The most appends in flight to one peer.
-    #[serde(default)]
     pub appends_in_flight: u64,
     /// Requests: pending in the member, and awaited by clients.
-    #[serde(default)]
     pub requests: (u64, u64),
     /// Leases, and entries in the lease expiry queue.
-    #[serde(default)]
     pub leases: (u64, u64),
     /// The member's monotonic clock.
-    #[serde(default)]
     pub clock_ms: u64,
     /// Its files.
-    #[serde(default)]
     pub files: FileStats,
     /// `--max-snapshots` and `--max-wals`.
-    #[serde(default)]
     pub files_max: (u64, u64),
     /// Raft messages sent since the process started.
-    #[serde(default)]
     pub sent: u64,
     /// Syncs of its disk since the run began.
-    #[serde(default)]
     pub syncs: u64,
     /// How long the oldest proposal has waited, by the member's clock.
     pub longest_wait_ms: u64,
@@ -384,13 +373,10 @@ pub struct ResourceSample {
     /// The size that counts against the quota.
     pub database_bytes: u64,
     /// The quota, if there is one.
-    #[serde(default)]
     pub quota_bytes: Option<u64>,
     /// The resources held for snapshot transfers and defragmentations.
-    #[serde(default)]
     pub held: Held,
     /// How often it has taken some rare paths.
-    #[serde(default)]
     pub paths: RarePaths,
 }
 

@@ -2,9 +2,9 @@
 //! members by IDs of sixteen hex digits, which a reader would have to look up.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::{Body, Command, MemberIndex, MembershipChange, Outcome, PerMember, RunRecord};
+use crate::{Body, Command, MemberIndex, MembershipChange, PerMember, RunRecord};
 
 /// Member IDs are hashes, so they rarely have fewer digits than this.
 const DIGITS_MIN: usize = 12;
@@ -22,24 +22,19 @@ impl Names {
         let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
         indices.extend(inside.chain(raft));
         for (identity, name) in listed(run) {
-            let index = run.history.members.index_where(|member| member.0 == name);
-            if let Some(index) = index {
+            if let Some(index) = run.history.members.index_where(|member| member.0 == name) {
                 indices.entry(identity).or_insert(index);
             }
         }
         indices.remove(&0);
-        let mut held: BTreeMap<MemberIndex, BTreeSet<u64>> = BTreeMap::new();
-        for (identity, index) in &indices {
-            held.entry(*index).or_default().insert(*identity);
-        }
-        let name = |(identity, index): (u64, MemberIndex)| {
+        let name = |(&identity, &index): (&u64, &MemberIndex)| {
             let name = &run.history.members.at(index)?.0;
             // A host that was removed and added again has had two member IDs.
-            let is_one = held.get(&index).is_none_or(|identities| identities.len() == 1);
-            let name = if is_one { name.clone() } else { format!("{name} ({identity:x})") };
+            let has_one_id = indices.values().filter(|other| **other == index).count() == 1;
+            let name = if has_one_id { name.clone() } else { format!("{name} ({identity:x})") };
             Some((identity, (index, name)))
         };
-        Names(indices.into_iter().filter_map(name).collect())
+        Names(indices.iter().filter_map(name).collect())
     }
 
     /// Replaces the member IDs in `text` with names.
@@ -94,9 +89,7 @@ fn listed(run: &RunRecord) -> Vec<(u64, &str)> {
         }
     }
     for operation in &run.history.operations {
-        if let Some(Outcome::Ok(reply)) = &operation.outcome
-            && let Body::Members { members, .. } = &reply.body
-        {
+        if let Some(Body::Members { members, .. }) = operation.body() {
             found.extend(members.iter().map(|it| (it.id, it.name.as_str())));
         }
     }

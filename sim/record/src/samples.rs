@@ -3,8 +3,8 @@
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
     Fault, FaultEvent, FaultKind, Finding, Header, KeyValue, MemberIndex, MemberName, NemesisEvent,
-    OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, RunRecord,
-    Severity, Time, Verdict,
+    OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, Rule, RunRecord,
+    Time, Verdict,
 };
 
 /// Milliseconds since the run began.
@@ -38,7 +38,7 @@ impl History {
     }
 
     pub fn invoke(&mut self, client: u32, member: usize, at: u64, call: Call) -> OpId {
-        let id = OpId(self.run.history.operations.len() as u32);
+        let id = self.run.history.next_op();
         self.run.history.operations.push(Operation {
             id,
             client: ClientId(client),
@@ -60,24 +60,26 @@ impl History {
         self.run.operations = self.run.history.operations.len() as u64;
     }
 
+    /// Invokes a call on the member that belongs to the client. Clients take the members in turn.
+    fn send(&mut self, client: u32, at: u64, call: Call) -> OpId {
+        self.invoke(client, client as usize % self.run.history.members.len(), at, call)
+    }
+
     pub fn put(&mut self, client: u32, at: u64, key: &str, value: &str) -> OpId {
         let put = Put { key: Blob::text(key), value: Blob::text(value), ..Put::default() };
-        let member = client as usize % self.run.history.members.len();
-        self.invoke(client, member, at, Call::Put(put))
+        self.send(client, at, Call::Put(put))
     }
 
     pub fn get(&mut self, client: u32, at: u64, key: &str) -> OpId {
         let range = Range { key: Blob::text(key), ..Range::default() };
-        let member = client as usize % self.run.history.members.len();
-        self.invoke(client, member, at, Call::Range(range))
+        self.send(client, at, Call::Range(range))
     }
 
     pub fn delete(&mut self, client: u32, at: u64, key: &str, end: &str) -> OpId {
         let key = Blob::text(key);
         let range_end = Blob::text(end);
-        let member = client as usize % self.run.history.members.len();
         let call = Call::DeleteRange(DeleteRange { key, range_end, prev_kv: false });
-        self.invoke(client, member, at, call)
+        self.send(client, at, call)
     }
 
     pub fn end(&mut self, op: OpId, at: u64, outcome: Outcome) {
@@ -222,8 +224,7 @@ pub fn healthy() -> RunRecord {
     history.wrote(put, 1_010, 2);
     let get = history.get(0, 1_020, "k");
     history.read(get, 1_025, 2, "k", Some(("v", 2)));
-    history.run.history.ended = ms(10_000);
-    history.run.simulated_ns = ms(10_000).0;
+    history.reach(10_000);
     history.run.checked = vec!["linearizability: 2 operations by witness".to_owned()];
     history.run
 }
@@ -273,17 +274,12 @@ pub fn stale_read() -> RunRecord {
     run.cpu_ns = 250_000_000;
     run.verdict = Verdict::Safety;
     run.signature = "linearizability/stale-read".to_owned();
+    let explanation = "op 4 (get \"x\") saw revision 2, though op 2 (put \"x\"=\"2\") was \
+                       acknowledged at revision 3 before it began";
     run.findings = vec![Finding {
-        checker: "linearizability".to_owned(),
-        rule: "stale-read".to_owned(),
-        severity: Severity::Safety,
-        detail: None,
-        explanation: "op 4 (get \"x\") saw revision 2, though op 2 (put \"x\"=\"2\") was \
-                      acknowledged at revision 3 before it began"
-            .to_owned(),
         operations: vec![second, stale],
         members: vec![MemberIndex(0)],
-        at: ms(6_004),
+        ..Finding::of(Rule::StaleRead, explanation.to_owned(), ms(6_004))
     }];
     run.checked = vec!["linearizability: 6 operations by search".to_owned()];
     run.not_checked = vec!["watch: the history holds no watch".to_owned()];

@@ -4,10 +4,11 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A `Vec` whose clones share their items until one of them is changed. Serialised as a `Vec`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "Vec<T>")]
 pub struct SharedVec<T>(Arc<Vec<T>>);
 
 impl<T> Default for SharedVec<T> {
@@ -40,11 +41,5 @@ impl<T: Clone> DerefMut for SharedVec<T> {
 impl<T: Serialize> Serialize for SharedVec<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0[..].serialize(serializer)
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for SharedVec<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SharedVec<T>, D::Error> {
-        Vec::deserialize(deserializer).map(SharedVec::from)
     }
 }

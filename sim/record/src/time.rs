@@ -1,5 +1,7 @@
 //! Where in a run something is: its time, and the number of its operation.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds since the run began.
@@ -16,19 +18,19 @@ impl Time {
 
     /// The time `by` later.
     #[must_use]
-    pub const fn after(self, by: std::time::Duration) -> Time {
+    pub const fn after(self, by: Duration) -> Time {
         Time(self.0.saturating_add(by.as_nanos() as u64))
     }
 
     /// The time `by` earlier, or the beginning of the run.
     #[must_use]
-    pub const fn before(self, by: std::time::Duration) -> Time {
+    pub const fn before(self, by: Duration) -> Time {
         Time(self.0.saturating_sub(by.as_nanos() as u64))
     }
 
     /// How long ago `earlier` was; zero if it is not in the past.
-    pub const fn since(self, earlier: Time) -> std::time::Duration {
-        std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    pub const fn since(self, earlier: Time) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 

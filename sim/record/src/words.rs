@@ -84,7 +84,7 @@ pub fn call(call: &Call) -> String {
                 false => format!("put {} = {}", blob(&it.key), blob(&it.value)),
             };
             if it.lease != 0 {
-                text.push_str(&format!(" lease {}", it.lease));
+                text += &format!(" lease {}", it.lease);
             }
             text
         }
@@ -216,18 +216,14 @@ fn is_prefix(key: &Blob, end: &Blob) -> bool {
 }
 
 fn range(range: &Range) -> String {
-    let mut text = match (range.count_only, range.serializable) {
-        (false, false) => "get ".to_owned(),
-        (false, true) => "get locally ".to_owned(),
-        (true, false) => "count ".to_owned(),
-        (true, true) => "count locally ".to_owned(),
-    };
-    text.push_str(&span(&range.key, &range.range_end));
+    let verb = if range.count_only { "count" } else { "get" };
+    let locally = if range.serializable { " locally" } else { "" };
+    let mut text = format!("{verb}{locally} {}", span(&range.key, &range.range_end));
     if range.revision > 0 {
-        text.push_str(&format!(" at revision {}", range.revision));
+        text += &format!(" at revision {}", range.revision);
     }
     if range.limit > 0 {
-        text.push_str(&format!(" limit {}", range.limit));
+        text += &format!(" limit {}", range.limit);
     }
     if range.streamed {
         text.push_str(" streamed");
@@ -239,18 +235,18 @@ fn txn(txn: &Txn) -> String {
     let compares: Vec<String> = txn.compare.iter().map(compare).collect();
     let mut text = "txn".to_owned();
     if !compares.is_empty() {
-        text.push_str(&format!(" if {}", compares.join(" and ")));
+        text += &format!(" if {}", compares.join(" and "));
     }
     for (word, ops) in [("then", &txn.success), ("else", &txn.failure)] {
         if !ops.is_empty() {
-            text.push_str(&format!(" {word} {}", listed(ops, txn_op)));
+            text += &format!(" {word} {}", listed(ops, txn_op));
         }
     }
     text
 }
 
 /// Describes a transaction's condition.
-pub fn compare(compare: &Compare) -> String {
+fn compare(compare: &Compare) -> String {
     let (field, value) = match &compare.target {
         Target::Version(value) => ("version", value.to_string()),
         Target::Create(value) => ("create revision", value.to_string()),
@@ -280,7 +276,7 @@ fn txn_op(op: &TxnOp) -> String {
 pub fn outcome(operation: &Operation) -> String {
     match &operation.outcome {
         Some(Outcome::Ok(Reply { header, body: Body::Range(RangeReply { kvs, .. }) }))
-            if is_of_one(&operation.call, kvs) =>
+            if is_single_key(&operation.call, kvs) =>
         {
             format!("{} · rev {}", valued(&kvs[0]), header.revision)
         }
@@ -294,31 +290,30 @@ pub fn outcome(operation: &Operation) -> String {
     }
 }
 
-fn is_of_one(call: &Call, kvs: &[KeyValue]) -> bool {
-    match (call, kvs) {
-        (Call::Range(range), [kv]) => range.range_end.is_empty() && range.key == kv.key,
-        _ => false,
-    }
+/// Whether a read of a single key has returned exactly that key.
+fn is_single_key(call: &Call, kvs: &[KeyValue]) -> bool {
+    matches!((call, kvs), (Call::Range(get), [kv]) if get.range_end.is_empty() && get.key == kv.key)
 }
 
 fn reply(reply: &Reply) -> String {
-    let body = body(&reply.body);
-    let mut text = if body.is_empty() { String::new() } else { format!("{body} · ") };
-    text.push_str(&format!("rev {}", reply.header.revision));
-    text
+    match body(&reply.body).as_str() {
+        "" => format!("rev {}", reply.header.revision),
+        body => format!("{body} · rev {}", reply.header.revision),
+    }
 }
 
 /// Describes a reply's body.
 pub fn body(body: &Body) -> String {
     match body {
         Body::Range(reply) => range_reply(reply),
-        Body::Put { prev_kv } => prev_kv.as_ref().map_or(String::new(), over),
+        Body::Put { prev_kv } => overwritten(prev_kv),
         Body::DeleteRange { deleted, .. } => format!("{deleted} deleted"),
         Body::Txn(reply) => txn_reply(reply),
         Body::LeaseGrant { id, ttl_s } => format!("lease {id} for {ttl_s} s"),
-        Body::LeaseKeepAlive { ttl_s: 0, .. } => "the lease is gone".to_owned(),
+        Body::LeaseKeepAlive { ttl_s: 0, .. } | Body::LeaseTimeToLive { ttl_s: -1, .. } => {
+            "the lease is gone".to_owned()
+        }
         Body::LeaseKeepAlive { ttl_s, .. } => format!("{ttl_s} s"),
-        Body::LeaseTimeToLive { ttl_s: -1, .. } => "the lease is gone".to_owned(),
         Body::LeaseTimeToLive { ttl_s, granted_ttl_s, .. } => {
             format!("{ttl_s} of {granted_ttl_s} s")
         }
@@ -361,8 +356,9 @@ pub fn body(body: &Body) -> String {
     }
 }
 
-fn over(kv: &KeyValue) -> String {
-    format!("over {}", blob(&kv.value))
+/// Describes the value that a put has overwritten, if the response has it.
+fn overwritten(previous: &Option<KeyValue>) -> String {
+    previous.as_ref().map_or(String::new(), |kv| format!("over {}", blob(&kv.value)))
 }
 
 fn range_reply(reply: &RangeReply) -> String {
@@ -388,7 +384,7 @@ fn txn_reply(reply: &TxnReply) -> String {
     }
     let each = |op: &&TxnOpReply| match op {
         TxnOpReply::Range { reply, .. } => range_reply(reply),
-        TxnOpReply::Put { prev_kv, .. } => prev_kv.as_ref().map_or(String::new(), over),
+        TxnOpReply::Put { prev_kv, .. } => overwritten(prev_kv),
         TxnOpReply::DeleteRange { deleted, .. } => format!("{deleted} deleted"),
         TxnOpReply::Txn(reply) => format!("({})", txn_reply(reply)),
     };
@@ -420,10 +416,10 @@ pub fn message(message: &WatchMessage) -> String {
     if message.canceled {
         let mut text = "cancelled".to_owned();
         if message.compact_revision > 0 {
-            text.push_str(&format!(", compacted at {}", message.compact_revision));
+            text += &format!(", compacted at {}", message.compact_revision);
         }
         if !message.cancel_reason.is_empty() {
-            text.push_str(&format!(": {}", message.cancel_reason));
+            text += &format!(": {}", message.cancel_reason);
         }
         parts.push(text);
     }

@@ -322,6 +322,20 @@ fn obligations_are_counted_in_every_quiet_period() {
     assert!(obligations["watch/undelivered"].checked > 0, "{obligations:?}");
 }
 
+/// The exemptions that ordinary clients and operators cause, without any fault or overload.
+const WITHOUT_FAULTS: [Exemption; 10] = [
+    Exemption::Starting,
+    Exemption::LeaderTransfer,
+    Exemption::MembershipChange,
+    Exemption::ClientTimeout,
+    Exemption::Quota,
+    Exemption::SlowReader,
+    Exemption::FutureRevision,
+    Exemption::CompactedObserver,
+    Exemption::ExpiryInFlight,
+    Exemption::Removed,
+];
+
 #[test]
 fn a_run_without_faults_uses_no_exemption_that_stands_for_one() {
     let workloads =
@@ -334,7 +348,7 @@ fn a_run_without_faults_uses_no_exemption_that_stands_for_one() {
         assert_eq!(record.verdict, Verdict::Passed, "{text}{:?}", record.findings);
         let mut waived = record.checks.iter().flat_map(|it| &it.waived);
         assert!(
-            !waived.any(|it| Exemption::named(&it.exemption).unwrap().is_for_faults()),
+            waived.all(|it| WITHOUT_FAULTS.contains(&Exemption::named(&it.exemption).unwrap())),
             "{text}{:#?}",
             record.waivers()
         );

@@ -3,14 +3,15 @@
 use std::fmt;
 use std::ops::Range;
 
-use crate::{Problem, SyntaxError};
+use crate::SyntaxError;
+use crate::value::{meant, word_for};
 
 pub const EACH: &str = "${each}";
 pub const MEMBERS: &str = "${members}";
 const TIMES_MAX: u64 = 1_000;
 
 /// A file's lines, and which of them are drawn together.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Source {
     pub lines: Vec<SourceLine>,
     pub groups: Vec<Group>,
@@ -66,19 +67,18 @@ struct Letter {
 
 impl Source {
     pub fn read(file: &str, text: &str) -> Result<Source, SyntaxError> {
-        let error = |line, column, what: &str| {
-            let problem = Problem::Invalid(what.to_owned());
-            SyntaxError { file: file.to_owned(), line, column, problem }
-        };
-        let mut source = Source { lines: Vec::new(), groups: Vec::new() };
+        let mut source = Source::default();
         for (number, line) in (1..).zip(text.lines()) {
-            let line = SourceLine::read(number, line)
-                .map_err(|column| error(number, column, "this choice has no closing `}`"))?;
-            source.add(line).map_err(|what| error(number, 1, &what))?;
+            let line = SourceLine::read(number, line).map_err(|column| {
+                SyntaxError::invalid(file, number, column, "this choice has no closing `}`")
+            })?;
+            source.add(line).map_err(|what| SyntaxError::invalid(file, number, 1, what))?;
         }
         let single = source.groups.iter().filter(|group| group.len() == 1);
         match single.map(|it| &source.lines[it[0].start]).find(|it| it.mark == Mark::Either) {
-            Some(line) => Err(error(line.number, 1, "`either` has no `or` below it")),
+            Some(line) => {
+                Err(SyntaxError::invalid(file, line.number, 1, "`either` has no `or` below it"))
+            }
             None => Ok(source),
         }
     }
@@ -115,7 +115,7 @@ impl SourceLine {
         let (letters, comment) = scan(line);
         let word: String = letters.iter().map(|it| it.letter).take_while(|it| *it != ' ').collect();
         let times = word.strip_suffix('x').and_then(|count| count.parse().ok()).map(Mark::Times);
-        let mark = MARKS.iter().find(|(it, _)| *it == word).map(|(_, mark)| *mark).or(times);
+        let mark = meant(&MARKS, &word).or(times);
         let letters = letters.get(mark.map_or(0, |_| word.len() + 1)..).unwrap_or_default();
         let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { pieces(letters)? };
         let text = letters.iter().map(|it| it.letter).collect();
@@ -140,7 +140,7 @@ impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Mark::Times(count) => write!(f, "{count}x"),
-            _ => f.write_str(MARKS.iter().find(|it| it.1 == *self).map_or("", |it| it.0)),
+            _ => f.write_str(word_for(&MARKS, self)),
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::statements::{examples, find_form, forms};
 use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Vocabulary, invalid};
 
 /// The state of a script that no single statement needs.
+#[derive(Default)]
 struct Reader {
     parser: Parser,
     /// The `repeat`s around this line, outermost first.
@@ -33,12 +34,8 @@ struct Reader {
 ///
 /// With each line that cannot be read.
 pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, Vec<SyntaxError>> {
-    let mut reader = Reader {
-        parser: Parser::new(vocabulary, app_hosts(text)),
-        repeats: Vec::new(),
-        statements: 0,
-        sidecars: Vec::new(),
-    };
+    let mut reader =
+        Reader { parser: Parser::new(vocabulary, app_hosts(text)), ..Reader::default() };
     let mut script = Script::default();
     let mut errors = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -52,14 +49,12 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         }
     }
     for open in &reader.repeats {
-        let problem = Problem::Invalid("`repeat` has no `end` below it".to_owned());
-        errors.push(SyntaxError { file: file.to_owned(), line: open.line, column: 1, problem });
+        errors.push(SyntaxError::invalid(file, open.line, 1, "`repeat` has no `end` below it"));
     }
     if errors.is_empty() && script.statements().next().is_none() {
-        let what = "expected a statement: the script is empty";
-        let problem = Problem::Invalid(what.to_owned());
         let line = script.lines.len().max(1) as u32;
-        errors.push(SyntaxError { file: file.to_owned(), line, column: 1, problem });
+        let what = "expected a statement: the script is empty";
+        errors.push(SyntaxError::invalid(file, line, 1, what));
     }
     if errors.is_empty() { Ok(script) } else { Err(errors) }
 }
@@ -129,7 +124,7 @@ impl Reader {
         if let Statement::App { name, settings } = &statement {
             let app = Target::Name(name.clone());
             self.sidecars.extend(settings.text("on").map(|host| (app, host.to_owned())));
-        } else if let Statement::Do(action) | Statement::At(_, action) = &statement
+        } else if let Some(action) = statement.action()
             && let Some((app, host)) =
                 self.sidecars.iter().find(|it| crate::apps::hosts_of(action).contains(&&it.0))
         {

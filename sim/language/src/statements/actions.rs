@@ -12,7 +12,7 @@ use crate::capability::Capability::*;
 use crate::fault::*;
 use crate::flags::host_name;
 use crate::syntax::*;
-use crate::value::{self, Parameter, Value, ValueType, parameter, words};
+use crate::value::{self, Parameter, Value, ValueType, parameter, switch, words};
 
 syntax! {
     pub const ACTION: Action;
@@ -175,7 +175,7 @@ const QUALITY: &[Parameter] = &[
     parameter("reorder", ValueType::Percent, "share of messages that are reordered"),
     parameter("tail", ValueType::Percent, "probability that latency doubles, applied repeatedly"),
     parameter("bandwidth", ValueType::Size, "bytes per second"),
-    parameter(USUAL, ValueType::Switch, "the link's baseline, which `heal` keeps"),
+    switch(USUAL, "the link's baseline, which `heal` keeps"),
 ];
 
 /// Marks a link quality as the link's baseline rather than a fault.

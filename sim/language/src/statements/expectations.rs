@@ -10,7 +10,7 @@ use crate::ast::{Expect, Target, Targets};
 use crate::error::{Problem, nearest};
 use crate::performance::{Limit, MAX, PerformanceExpectation, RequestClass};
 use crate::syntax::*;
-use crate::value::{digits, percent, show_percent};
+use crate::value::{percent, rate, show_percent};
 
 syntax! {
     pub const EXPECT: Expect;
@@ -105,8 +105,7 @@ syntax! {
 
 pub const CLASS: OrShown<OneOf<RequestClass>> =
     OrShown(OneOf("a request", &RequestClass::WORDS), RequestClass::All);
-const RATE: Word<u64> =
-    Word("a rate like `200/s`", |it| digits(it.strip_suffix("/s")?), |it| format!("{it}/s"));
+const RATE: Word<u64> = Word("a rate like `200/s`", rate, |it| format!("{it}/s"));
 
 /// `p99`, `p99.9`, `median` or `max`, in hundredths of a percent.
 const PERCENTILE: Custom<u32> = Custom {

@@ -7,7 +7,7 @@ use crate::ast::{Content, Target, Targets};
 use crate::error::did_you_mean;
 use crate::flags::OWN_NAME;
 use crate::syntax::*;
-use crate::value::{Parameter, Settings, ValueType, parameter};
+use crate::value::{Parameter, Settings, ValueType, parameter, switch};
 
 const FILE: Parameter = parameter("file", ValueType::Text, "the file's path on the host");
 const BY: Parameter = parameter("by", ValueType::Text, "the authority that signs it");
@@ -84,7 +84,7 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
         parameter("delay", ValueType::Duration, "systemd's RestartSec"),
         parameter("start-timeout", ValueType::Duration, "systemd's TimeoutStartSec"),
         parameter("stop-timeout", ValueType::Duration, "the time between SIGTERM and SIGKILL"),
-        parameter("simple", ValueType::Switch, "the unit's Type is not notify"),
+        switch("simple", "the unit's Type is not notify"),
         parameter("files", ValueType::Text, "the unit or manifest, and its environment files"),
     ],
     |_, settings| match (settings.words("by").len(), settings.words("restart").len()) {
@@ -96,8 +96,8 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
 pub const PROBE: Then<&[Parameter]> = Then(
     &[
         parameter("path", ValueType::Text, "what it requests over HTTP"),
-        parameter("startup", ValueType::Switch, "it is a startup probe"),
-        parameter("metrics-port", ValueType::Switch, "it is answered before the member is ready"),
+        switch("startup", "it is a startup probe"),
+        switch("metrics-port", "it is answered before the member is ready"),
         parameter("delay", ValueType::Duration, "the time from a start to the first request"),
         parameter("period", ValueType::Duration, "the time between requests"),
         parameter("timeout", ValueType::Duration, "how long a request may take"),

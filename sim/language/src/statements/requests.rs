@@ -14,7 +14,7 @@ use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, Revision, SORTS, 
 use crate::capability::Capability::{Backups, Http, RangeStream};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
-use crate::value::{Parameter, Settings, ValueType, parameter, words};
+use crate::value::{Parameter, Settings, ValueType, parameter, switch, words};
 
 syntax! {
     pub const REQUEST: Request;
@@ -349,13 +349,13 @@ const HOW: Custom<Settings> = Custom {
     words: || RANGE.words(),
 };
 const RANGE: &[Parameter] = &[
-    parameter("serializable", ValueType::Switch, "reads the member's own state, without a quorum"),
+    switch("serializable", "reads the member's own state, without a quorum"),
     parameter("limit", ValueType::Integer, "the most keys to return"),
-    parameter("count-only", ValueType::Switch, "returns only the number of keys"),
-    parameter("keys-only", ValueType::Switch, "returns no values"),
-    parameter("streamed", ValueType::Switch, "calls `RangeStream` (since 3.7)"),
+    switch("count-only", "returns only the number of keys"),
+    switch("keys-only", "returns no values"),
+    switch("streamed", "calls `RangeStream` (since 3.7)"),
     parameter("sort", ValueType::Words(&words(&SORTS)), "the field to sort by"),
-    parameter("descending", ValueType::Switch, "reverses the order"),
+    switch("descending", "reverses the order"),
     parameter("min-mod", ValueType::Integer, "the lowest modification revision"),
     parameter("max-mod", ValueType::Integer, "the highest modification revision"),
     parameter("min-create", ValueType::Integer, "the lowest creation revision"),

@@ -23,7 +23,9 @@ use crate::error::did_you_mean;
 use crate::fault::BackupDamage;
 use crate::lexer::TokenKind;
 use crate::syntax::*;
-use crate::value::{Entry, Parameter, Settings, ValueType, meant, parameter, word_for, words};
+use crate::value::{
+    Entry, Parameter, Settings, ValueType, meant, parameter, switch, word_for, words,
+};
 
 syntax! {
     pub const STATEMENT: Statement;
@@ -249,10 +251,15 @@ const SOURCES: Custom<Vec<RandomSource>> = Custom {
 const OPTIONS: Custom<Settings> =
     custom(|parser| parser.settings(parser.vocabulary.options), Settings::to_string);
 
+/// The capabilities without which a world would ignore one of these options.
 fn needs_of_options(options: &Settings) -> impl Iterator<Item = Capability> {
-    let plants = options.has("planted") && options.text("planted") != Some("none");
-    let speaks_http = options.has("gateway") || options.has("dialects");
-    plants.then_some(PlantedDefects).into_iter().chain(speaks_http.then_some(Http))
+    let needs = [
+        options.has("go-variables").then_some(GoVariables),
+        options.has("tls").then_some(RealProcesses),
+        options.text("planted").is_some_and(|names| names != "none").then_some(PlantedDefects),
+        (options.has("gateway") || options.has("dialects")).then_some(Http),
+    ];
+    needs.into_iter().flatten()
 }
 
 const INITIAL: Custom<Vec<String>> = custom(
@@ -325,8 +332,8 @@ const RESTORE: &[Parameter] = &[
     parameter("data-dir", ValueType::Text, "where the data goes"),
     parameter("wal-dir", ValueType::Text, "where the log goes"),
     parameter("bump-revision", ValueType::Count, "amount to add to the revision"),
-    parameter("mark-compacted", ValueType::Switch, "marks earlier revisions compacted"),
-    parameter("skip-hash-check", ValueType::Switch, "skips the integrity check"),
+    switch("mark-compacted", "marks earlier revisions compacted"),
+    switch("skip-hash-check", "skips the integrity check"),
 ];
 
 fn check_restore(parser: &mut Parser, settings: &Settings) -> Valid {

@@ -19,13 +19,15 @@ pub struct Vocabulary {
     pub rules: fn() -> Vec<(&'static str, &'static str)>,
 }
 
-impl Vocabulary {
-    /// Enough for the statements that name no workload, nemesis, option or checker.
-    pub const EMPTY: Vocabulary =
-        Vocabulary { workloads: &[], nemeses: &[], options: &[], checkers: &[], rules: Vec::new };
+/// The empty vocabulary suffices for statements that name no workload, nemesis, option or checker.
+impl Default for Vocabulary {
+    fn default() -> Vocabulary {
+        Vocabulary { workloads: &[], nemeses: &[], options: &[], checkers: &[], rules: Vec::new }
+    }
 }
 
 /// The position in the current line, and what the lines above it have declared.
+#[derive(Default)]
 pub(crate) struct Parser {
     pub(super) cursor: Cursor,
     /// The first word of the current statement.
@@ -49,20 +51,7 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub fn new(vocabulary: Vocabulary, app_hosts: Vec<String>) -> Parser {
-        Parser {
-            cursor: Cursor::default(),
-            keyword: "",
-            vocabulary,
-            members: Vec::new(),
-            apps: Vec::new(),
-            app_hosts,
-            bound: Vec::new(),
-            authorities: Vec::new(),
-            backups: Vec::new(),
-            watches: Vec::new(),
-            revisions: Vec::new(),
-            has_cluster: false,
-        }
+        Parser { vocabulary, app_hosts, ..Parser::default() }
     }
 
     /// The declared names of members and applications, and the names that `let` has bound.

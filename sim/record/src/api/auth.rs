@@ -6,7 +6,6 @@ use crate::blob::Blob;
 
 /// A request about users and roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum AuthCall {
     Enable,
     Disable,
@@ -36,7 +35,6 @@ impl AuthCall {
 
 /// What a role grants; fields as in etcd's `Permission`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Permission {
     pub key: Blob,
     pub range_end: Blob,
@@ -45,7 +43,6 @@ pub struct Permission {
 
 /// What a role may do with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Right {
     Read,
     Write,

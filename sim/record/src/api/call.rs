@@ -10,7 +10,6 @@ use crate::blob::Blob;
 
 /// `sort_target` of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum SortTarget {
     #[default]
     Key,
@@ -22,7 +21,6 @@ pub enum SortTarget {
 
 /// `sort_order` of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum SortOrder {
     #[default]
     None,
@@ -33,7 +31,6 @@ pub enum SortOrder {
 /// A range read; fields as in etcd's `RangeRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs)]
 pub struct Range {
     pub key: Blob,
     pub range_end: Blob,
@@ -55,7 +52,6 @@ pub struct Range {
 /// A put; fields as in etcd's `PutRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs)]
 pub struct Put {
     pub key: Blob,
     pub value: Blob,
@@ -68,7 +64,6 @@ pub struct Put {
 /// A delete; fields as in etcd's `DeleteRangeRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs)]
 pub struct DeleteRange {
     pub key: Blob,
     pub range_end: Blob,
@@ -77,7 +72,6 @@ pub struct DeleteRange {
 
 /// What a comparison looks at, with the value it is compared to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Target {
     Version(i64),
     Create(i64),
@@ -88,7 +82,6 @@ pub enum Target {
 
 /// How it is compared: "stored OP given".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Operator {
     Equal,
     Greater,
@@ -98,7 +91,6 @@ pub enum Operator {
 
 /// One comparison of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Compare {
     pub key: Blob,
     pub range_end: Blob,
@@ -108,7 +100,6 @@ pub struct Compare {
 
 /// A transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Txn {
     pub compare: Vec<Compare>,
     pub success: Vec<TxnOp>,
@@ -117,7 +108,6 @@ pub struct Txn {
 
 /// One operation of a transaction's branch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum TxnOp {
     Range(Range),
     Put(Put),
@@ -128,7 +118,6 @@ pub enum TxnOp {
 /// A watch; fields as in etcd's `WatchCreateRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs)]
 pub struct Watch {
     pub key: Blob,
     pub range_end: Blob,
@@ -151,7 +140,6 @@ pub struct Watch {
 
 /// A client operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Call {
     Range(Range),
     Put(Put),
@@ -243,7 +231,6 @@ pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// A key with its value and history counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct KeyValue {
     pub key: Blob,
     pub value: Blob,
@@ -255,7 +242,6 @@ pub struct KeyValue {
 
 /// A response header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Header {
     pub cluster_id: u64,
     pub member_id: u64,
@@ -265,7 +251,6 @@ pub struct Header {
 
 /// The body of a range reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct RangeReply {
     pub kvs: Vec<KeyValue>,
     pub more: bool,
@@ -274,7 +259,6 @@ pub struct RangeReply {
 
 /// The result of one operation of a transaction; `revision` is its own header's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum TxnOpReply {
     Range { revision: i64, reply: RangeReply },
     Put { revision: i64, prev_kv: Option<KeyValue> },
@@ -284,7 +268,6 @@ pub enum TxnOpReply {
 
 /// The body of a transaction's reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct TxnReply {
     pub succeeded: bool,
     pub responses: Vec<TxnOpReply>,
@@ -292,7 +275,6 @@ pub struct TxnReply {
 
 /// An entry of a member list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct MemberEntry {
     pub id: u64,
     pub name: String,
@@ -303,7 +285,6 @@ pub struct MemberEntry {
 
 /// The body of a successful reply, by kind of call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Body {
     Range(RangeReply),
     Put {
@@ -407,7 +388,6 @@ pub enum Body {
 
 /// A successful reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Reply {
     pub header: Header,
     pub body: Body,
@@ -426,7 +406,6 @@ pub enum Outcome {
 
 /// One event of a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Event {
     pub is_delete: bool,
     pub kv: KeyValue,
@@ -435,7 +414,6 @@ pub struct Event {
 
 /// A message received on a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct WatchMessage {
     /// `header.revision`.
     pub revision: i64,

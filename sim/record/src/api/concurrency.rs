@@ -38,7 +38,6 @@ pub struct Observation {
 /// A request, named as in etcd's API. `create_revision` is the leader key's `rev`. `Observe` stays
 /// open until its client's timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum ConcurrencyCall {
     Lock(Contender),
     Unlock(Contender),

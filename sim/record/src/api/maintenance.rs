@@ -14,17 +14,13 @@ pub enum DowngradeAction {
 }
 
 impl DowngradeAction {
-    /// All variants with their scenario keywords; etcd's names are these in upper case.
-    pub const WORDS: [(&'static str, DowngradeAction); 3] = [
-        ("validate", DowngradeAction::Validate),
-        ("enable", DowngradeAction::Enable),
-        ("cancel", DowngradeAction::Cancel),
-    ];
-
-    /// The scenario keyword.
+    /// The action's keyword in a scenario. etcd's name is the same word in upper case.
     pub fn word(self) -> &'static str {
-        let known = DowngradeAction::WORDS.iter().find(|(_, action)| *action == self);
-        known.map_or("", |(word, _)| word)
+        match self {
+            DowngradeAction::Validate => "validate",
+            DowngradeAction::Enable => "enable",
+            DowngradeAction::Cancel => "cancel",
+        }
     }
 }
 
@@ -50,7 +46,6 @@ impl Alarm {
 
 /// An alarm and the member it was raised for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct AlarmEntry {
     pub member: u64,
     pub alarm: Alarm,

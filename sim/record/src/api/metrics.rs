@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// as on the page, less the quotes: `grpc_server_started_total{grpc_method=Put,...}`. The count of
 /// a histogram is a counter. The hundreds of gRPC series that are zero are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Metrics {
     pub counters: BTreeMap<String, i64>,
     pub gauges: BTreeMap<String, i64>,

@@ -1,5 +1,8 @@
 //! etcd's API as a history records it: calls and their replies.
 
+// Fields and variants without a comment mean what their namesakes in etcd's `rpc.proto` mean.
+#![allow(missing_docs)]
+
 mod auth;
 mod call;
 mod concurrency;

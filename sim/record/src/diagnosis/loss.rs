@@ -42,8 +42,8 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
             let mut begun = begun.filter(|(at, _)| *at <= finding.at).rev();
             let (until, saved) = begun.next()?;
             let since = begun.next().map_or(Time::ZERO, |(at, _)| at);
-            let saved = history.operations.get(saved.0 as usize).and_then(Operation::reply);
-            let saved = saved.and_then(|reply| match reply.body {
+            let saved = history.operations.get(saved.0 as usize).and_then(Operation::body);
+            let saved = saved.and_then(|body| match *body {
                 Body::Snapshot { revision, .. } if revision > 0 => Some(revision),
                 _ => None,
             });
@@ -80,7 +80,7 @@ pub fn is_change(operation: &Operation) -> bool {
             TxnOpReply::Txn(nested) => changes(nested),
         })
     }
-    operation.reply().is_some_and(|reply| match &reply.body {
+    operation.body().is_some_and(|body| match body {
         Body::Put { .. } => true,
         Body::DeleteRange { deleted, .. } => *deleted > 0,
         Body::Txn(txn) => changes(txn),

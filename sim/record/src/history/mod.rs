@@ -438,11 +438,9 @@ impl History {
 
     /// How long recovery may take, by the deadline that is in force at a time. What delays a later
     /// recovery excuses no earlier one.
-    pub fn recovery_within(&self, at: Time) -> std::time::Duration {
+    pub fn recovery_within(&self, at: Time) -> Duration {
         let extended = self.recovery_extensions.iter().rfind(|(since, _)| *since <= at);
-        std::time::Duration::from_millis(
-            extended.map_or(self.settings.recovery_within_ms, |it| it.1),
-        )
+        Duration::from_millis(extended.map_or(self.settings.recovery_within_ms, |it| it.1))
     }
 
     /// The number of the operation that is invoked next.

@@ -19,8 +19,7 @@ pub struct NemesisEvent {
     /// A description in the scenario language. For display only: no logic may depend on it.
     pub what: String,
     /// Which processes and faults begin and end with it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(rename = "marks")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "marks")]
     pub fault_events: Vec<FaultEvent>,
 }
 

@@ -281,25 +281,6 @@ impl Exemption {
         Waiver { exemption: self, since }
     }
 
-    /// Whether its cause is a fault or overload, and not something that any cluster's clients and
-    /// operators do.
-    pub const fn is_for_faults(self) -> bool {
-        use Exemption::*;
-        !matches!(
-            self,
-            Starting
-                | LeaderTransfer
-                | MembershipChange
-                | ClientTimeout
-                | Quota
-                | SlowReader
-                | FutureRevision
-                | CompactedObserver
-                | ExpiryInFlight
-                | Removed
-        )
-    }
-
     /// The rules that it may waive.
     pub fn rules(self) -> impl Iterator<Item = Rule> {
         Rule::all().filter(move |rule| rule.exemptions().any(|exemption| exemption == self))

@@ -59,11 +59,11 @@ impl Policy {
 #[serde(default)]
 pub struct Execution {
     /// When each `run` statement began.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Time>,
     /// When each statement of the plan began, as far as the run came. The lines `seed`, `option`,
     /// `at` and `nemesis` are not counted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub statements: Vec<Time>,
     /// Whether the scenario ran to its end.
     pub ending: Ending,

@@ -20,12 +20,13 @@ pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
 /// Member failures outrank harness failures, and safety violations outrank everything.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     /// The world cannot express the scenario, and no process was started.
     Skipped,
     /// Everything that was expected was seen, and nothing else was found.
+    #[default]
     Passed,
     /// The whole script ran, and every violation has the label of a known defect that the user
     /// accepted.
@@ -92,7 +93,7 @@ impl From<Severity> for Verdict {
 }
 
 /// The complete record of a run.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -249,42 +250,7 @@ impl RunRecord {
 
     /// An empty record with a passing verdict.
     pub fn of(scenario: &str, seed: u64) -> RunRecord {
-        RunRecord {
-            recorded_by: None,
-            scenario: scenario.to_owned(),
-            seed,
-            world: String::new(),
-            environment: None,
-            binary: String::new(),
-            verdict: Verdict::Passed,
-            signature: String::new(),
-            findings: Vec::new(),
-            expected: Vec::new(),
-            labels: Vec::new(),
-            avoided: Vec::new(),
-            is_vacuous: false,
-            is_shrunk: false,
-            reason: String::new(),
-            remarks: Vec::new(),
-            warnings: Vec::new(),
-            situations: Vec::new(),
-            unreached_apps: Vec::new(),
-            trace_hash: None,
-            simulated_ns: 0,
-            cpu_ns: 0,
-            operations: 0,
-            checked: Vec::new(),
-            not_checked: Vec::new(),
-            plan: String::new(),
-            checks: Vec::new(),
-            certainty: None,
-            source: None,
-            policy: Policy::default(),
-            execution: Execution::default(),
-            history: History::default(),
-            internals: Internals::default(),
-            evidence: Evidence::default(),
-        }
+        RunRecord { scenario: scenario.to_owned(), seed, ..RunRecord::default() }
     }
 }
 

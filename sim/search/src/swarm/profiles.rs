@@ -19,7 +19,7 @@ use detsim_language::ast::{
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
 use detsim_language::value::{Value, meant};
-use detsim_language::{Problem, Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
+use detsim_language::{Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::apps::Baseline;
 use super::goals::{COVERED, GOALS};
@@ -469,6 +469,5 @@ fn known(
 }
 
 fn invalid(file: &str, line: u32, what: &str) -> Vec<SyntaxError> {
-    let problem = Problem::Invalid(what.to_owned());
-    vec![SyntaxError { file: file.to_owned(), line, column: 1, problem }]
+    vec![SyntaxError::invalid(file, line, 1, what)]
 }

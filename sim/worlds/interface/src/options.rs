@@ -9,7 +9,9 @@ use std::time::Duration;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::{Action, Expect, Statement};
 use detsim_language::capability::Capability;
-use detsim_language::value::{Parameter, Settings, Value, ValueType, assignments};
+use detsim_language::value::{
+    Parameter, Settings, Value, ValueType, assignments, parameter, switch,
+};
 use detsim_language::{Script, Vocabulary, statement_needs};
 use detsim_record::{Exemption, Policy};
 
@@ -46,306 +48,241 @@ pub const WARNABLE: &[&str] = WARNINGS.split_at(1).1;
 
 /// The options that scripts can set.
 pub const OPTIONS: &[Parameter] = &[
-    Parameter {
-        name: "client-timeout",
-        kind: ValueType::Duration,
-        default: "5s",
-        meaning: "client request timeout",
-    },
-    Parameter {
-        name: "patient-timeout",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "a longer request timeout for a quarter of the workloads' clients. A hung request \
+    parameter("client-timeout", ValueType::Duration, "client request timeout").with_default("5s"),
+    parameter(
+        "patient-timeout",
+        ValueType::Duration,
+        "a longer request timeout for a quarter of the workloads' clients. A hung request \
                   can be reported only if its client has not given up",
-    },
-    Parameter {
-        name: "bursts",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "the workloads send most requests at multiples of this interval, so that they \
+    ),
+    parameter(
+        "bursts",
+        ValueType::Duration,
+        "the workloads send most requests at multiples of this interval, so that they \
                   race with each other and share Raft's batches. A measured run ignores it",
-    },
-    Parameter {
-        name: "measure",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "workloads keep their rates whatever the cluster does, clients fail over, and \
+    ),
+    switch(
+        "measure",
+        "workloads keep their rates whatever the cluster does, clients fail over, and \
                   computing takes time in the sandbox. A budget, a ramp, `warm-up` and `workload kv` \
                   each imply this",
-    },
-    Parameter {
-        name: "benchmark",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "as `measure`. Also, members' metrics are scraped each second, and \
+    ),
+    switch(
+        "benchmark",
+        "as `measure`. Also, members' metrics are scraped each second, and \
                   `client-window` is 16MB. `detsim bench` sets this",
-    },
-    Parameter {
-        name: "fail-fast",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "the run ends at the first expectation that is not met. Normally it goes on, so \
+    ),
+    switch(
+        "fail-fast",
+        "the run ends at the first expectation that is not met. Normally it goes on, so \
                   that the later ones are checked too",
-    },
-    Parameter {
-        name: "no-failover",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "measured clients keep to their members, even if those are down, and retry nothing",
-    },
-    Parameter {
-        name: "no-cpu-model",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "computing takes no time, even when the sandbox measures. That makes a run cheaper",
-    },
-    Parameter {
-        name: "cpu-per-1000-calls",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "the CPU time of a thousand calls of Go functions, when the sandbox measures",
-    },
-    Parameter {
-        name: "cpu-per-system-call",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "the CPU time of a system call, when the sandbox measures",
-    },
-    Parameter {
-        name: "cpu-per-kilobyte",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "the CPU time for each kilobyte that a server reads or writes, when the sandbox \
+    ),
+    switch(
+        "no-failover",
+        "measured clients keep to their members, even if those are down, and retry nothing",
+    ),
+    switch(
+        "no-cpu-model",
+        "computing takes no time, even when the sandbox measures. That makes a run cheaper",
+    ),
+    parameter(
+        "cpu-per-1000-calls",
+        ValueType::Duration,
+        "the CPU time of a thousand calls of Go functions, when the sandbox measures",
+    ),
+    parameter(
+        "cpu-per-system-call",
+        ValueType::Duration,
+        "the CPU time of a system call, when the sandbox measures",
+    ),
+    parameter(
+        "cpu-per-kilobyte",
+        ValueType::Duration,
+        "the CPU time for each kilobyte that a server reads or writes, when the sandbox \
                   measures",
-    },
-    Parameter {
-        name: "translate-flags",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "a real server gets each flag under the name that its release has for it, and the \
+    ),
+    switch(
+        "translate-flags",
+        "a real server gets each flag under the name that its release has for it, and the \
                   run is skipped if it has none. Otherwise flags are passed as they are written. \
                   `nemesis reconfigure` implies this",
-    },
-    Parameter {
-        name: "exact-flags",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "members get only the flags of the script. Otherwise detsim adds their names, data \
+    ),
+    switch(
+        "exact-flags",
+        "members get only the flags of the script. Otherwise detsim adds their names, data \
                   directories, URLs and `initial-cluster`",
-    },
-    Parameter {
-        name: "all-endpoints",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "workloads also use the hosts of `member` statements. Otherwise they use those of \
+    ),
+    switch(
+        "all-endpoints",
+        "workloads also use the hosts of `member` statements. Otherwise they use those of \
                   `cluster`",
-    },
-    Parameter {
-        name: "latency",
-        kind: ValueType::Span,
-        default: "100us..1ms",
-        meaning: "message latency without faults",
-    },
-    Parameter {
-        name: "client-window",
-        kind: ValueType::Size,
-        default: "64KB",
-        meaning: "flow-control window of a client's stream: a larger one puts more revisions into \
+    ),
+    parameter("latency", ValueType::Span, "message latency without faults")
+        .with_default("100us..1ms"),
+    parameter(
+        "client-window",
+        ValueType::Size,
+        "flow-control window of a client's stream: a larger one puts more revisions into \
                   each response to a watcher that is catching up",
-    },
-    Parameter {
-        name: "tcp-window",
-        kind: ValueType::Size,
-        default: "",
-        meaning: "a fixed window of at least 32KB for simulated TCP, which fills up sooner. If \
+    )
+    .with_default("64KB"),
+    parameter(
+        "tcp-window",
+        ValueType::Size,
+        "a fixed window of at least 32KB for simulated TCP, which fills up sooner. If \
                   unset, windows start small and grow to 4MB, as in Linux",
-    },
-    Parameter {
-        name: "connections",
-        kind: ValueType::Count,
-        default: "",
-        meaning: "clients spread their calls over so many connections to each member, instead of \
+    ),
+    parameter(
+        "connections",
+        ValueType::Count,
+        "clients spread their calls over so many connections to each member, instead of \
                   sharing one",
-    },
-    Parameter {
-        name: "wire",
-        kind: ValueType::Words(&["drawn", "messages", "bytes"]),
-        default: "drawn",
-        meaning: "whether the simulated network carries whole messages or encoded bytes in \
+    ),
+    parameter(
+        "wire",
+        ValueType::Words(&["drawn", "messages", "bytes"]),
+        "whether the simulated network carries whole messages or encoded bytes in \
                   arbitrary chunks. With `drawn`, one seed in sixteen uses bytes",
-    },
-    Parameter {
-        name: "gateway",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "clients call the JSON gateway over HTTP/1.1, except for what only gRPC has: \
+    )
+    .with_default("drawn"),
+    switch(
+        "gateway",
+        "clients call the JSON gateway over HTTP/1.1, except for what only gRPC has: \
                   streamed ranges, and watches that share a stream, ask for progress or read slowly",
-    },
-    Parameter {
-        name: "dialects",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "each client connection uses a random set of protocol features: compression, \
+    ),
+    switch(
+        "dialects",
+        "each client connection uses a random set of protocol features: compression, \
                   split and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets \
                   and invalid requests",
-    },
-    Parameter {
-        name: "wal-segment",
-        kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB", "64MB"]),
-        default: "drawn",
-        meaning: "WAL segment size; the seed picks one of those listed, or one up to 4MB for `drawn`",
-    },
-    Parameter {
-        name: "production",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "members are configured exactly as a detcd process is: `wire=bytes \
+    ),
+    parameter(
+        "wal-segment",
+        ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB", "64MB"]),
+        "WAL segment size; the seed picks one of those listed, or one up to 4MB for `drawn`",
+    )
+    .with_default("drawn"),
+    switch(
+        "production",
+        "members are configured exactly as a detcd process is: `wire=bytes \
                   wal-segment=64MB mmap follower-reads=direct read-rounds=thrifty \
                   renewals=prompt`, and snapshots are sent in chunks of 256KB instead of 8KB",
-    },
-    Parameter {
-        name: "database",
-        kind: ValueType::Words(&["none", "logical", "pages"]),
-        default: "",
-        meaning: "has no effect, and is accepted so that older plans still run; members always \
+    ),
+    parameter(
+        "database",
+        ValueType::Words(&["none", "logical", "pages"]),
+        "has no effect, and is accepted so that older plans still run; members always \
                   have a bbolt database",
-    },
-    Parameter {
-        name: "mmap",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "members memory-map their bbolt files, as a detcd process does",
-    },
-    Parameter {
-        name: "stored-values",
-        kind: ValueType::Words(&["cached", "mixed", "uncached"]),
-        default: "",
-        meaning: "members read every value from the bbolt file, as soon as it is committed. \
+    ),
+    switch("mmap", "members memory-map their bbolt files, as a detcd process does"),
+    parameter(
+        "stored-values",
+        ValueType::Words(&["cached", "mixed", "uncached"]),
+        "members read every value from the bbolt file, as soon as it is committed. \
                   The page cache has all (`cached`), three quarters (`mixed`) or none of them",
-    },
-    Parameter {
-        name: "small-steps",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "members use a worker thread to build watch events, and to search the keys of a \
+    ),
+    switch(
+        "small-steps",
+        "members use a worker thread to build watch events, and to search the keys of a \
                   lock or an election, from 2 keys on. Normally they do so above 5,000. They \
                   also archive all but their last few changes, instead of all but the last 4,096",
-    },
-    Parameter {
-        name: "simultaneous-starts",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "a server in the sandbox runs from the moment of its `start`. Normally it waits for \
+    ),
+    switch(
+        "simultaneous-starts",
+        "a server in the sandbox runs from the moment of its `start`. Normally it waits for \
                   a random part of its heartbeat interval, so that members do not tick together",
-    },
-    Parameter {
-        name: "follower-reads",
-        kind: ValueType::Words(&["heartbeat", "direct"]),
-        default: "heartbeat",
-        meaning: "how a leader confirms a follower's linearizable read. etcd uses a round of \
+    ),
+    parameter(
+        "follower-reads",
+        ValueType::Words(&["heartbeat", "direct"]),
+        "how a leader confirms a follower's linearizable read. etcd uses a round of \
                   heartbeats. A detcd process skips it if the leader and that follower form a \
                   quorum",
-    },
-    Parameter {
-        name: "read-rounds",
-        kind: ValueType::Words(&["eager", "thrifty"]),
-        default: "eager",
-        meaning: "how a busy leader confirms linearizable reads. etcd asks all followers \
+    )
+    .with_default("heartbeat"),
+    parameter(
+        "read-rounds",
+        ValueType::Words(&["eager", "thrifty"]),
+        "how a busy leader confirms linearizable reads. etcd asks all followers \
                   immediately. A detcd process collects larger batches and asks the fastest quorum \
                   first",
-    },
-    Parameter {
-        name: "renewals",
-        kind: ValueType::Words(&["waiting", "prompt"]),
-        default: "waiting",
-        meaning: "whether a lease renewal waits as in etcd: while the leader defragments, and, at \
+    )
+    .with_default("eager"),
+    parameter(
+        "renewals",
+        ValueType::Words(&["waiting", "prompt"]),
+        "whether a lease renewal waits as in etcd: while the leader defragments, and, at \
                   a follower, for the leader's unapplied entries and for a deposed leader's \
                   answer. In a detcd process it does not",
-    },
-    Parameter {
-        name: "planted",
-        kind: ValueType::Text,
-        default: "none",
-        meaning: "planted defects to enable, in a build that has them: one, or a comma-separated \
+    )
+    .with_default("waiting"),
+    parameter(
+        "planted",
+        ValueType::Text,
+        "planted defects to enable, in a build that has them: one, or a comma-separated \
                   list of defects that must not mask each other",
-    },
-    Parameter {
-        name: "recovery",
-        kind: ValueType::Duration,
-        default: "10s",
-        meaning: "how long recovery may take once the last fault has ended",
-    },
-    Parameter {
-        name: "linger",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "`converge` ends early once the cluster has served for this long without a failed \
+    )
+    .with_default("none"),
+    parameter(
+        "recovery",
+        ValueType::Duration,
+        "how long recovery may take once the last fault has ended",
+    )
+    .with_default("10s"),
+    parameter(
+        "linger",
+        ValueType::Duration,
+        "`converge` ends early once the cluster has served for this long without a failed \
                   request or a change of leader. If unset, it runs until the recovery deadline",
-    },
-    Parameter {
-        name: "audit",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "after each restart and in `converge`, members are asked for their present and past \
+    ),
+    switch(
+        "audit",
+        "after each restart and in `converge`, members are asked for their present and past \
                   keys, hashes, events, leases, members, alarms, users and roles. `converge` also \
                   revokes some leases",
-    },
-    Parameter {
-        name: "forced-loss",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "the first `force-new-cluster` may lose the writes that its member's WAL does not \
+    ),
+    switch(
+        "forced-loss",
+        "the first `force-new-cluster` may lose the writes that its member's WAL does not \
                   record as committed. Only simulated worlds can tell which those are",
-    },
-    Parameter {
-        name: "tls",
-        kind: ValueType::Switch,
-        default: "",
-        meaning: "real servers use mutual TLS, as with `--tls`",
-    },
-    Parameter {
-        name: "go-variables",
-        kind: ValueType::Assignments,
-        default: "",
-        meaning: "sets integer variables of a sandboxed etcd before it runs, such as limits that \
+    ),
+    switch("tls", "real servers use mutual TLS, as with `--tls`"),
+    parameter(
+        "go-variables",
+        ValueType::Assignments,
+        "sets integer variables of a sandboxed etcd before it runs, such as limits that \
                   have no flag: `wal.SegmentSizeBytes=64KB,mvcc.chanBufLen=4`",
-    },
-    Parameter {
-        name: "without-exemption",
-        kind: ValueType::Words(Exemption::NAMES),
-        default: "",
-        meaning: "turns off these exemptions, which are cases that the checkers normally excuse; \
+    ),
+    parameter(
+        "without-exemption",
+        ValueType::Words(Exemption::NAMES),
+        "turns off these exemptions, which are cases that the checkers normally excuse; \
                   see `detsim list exemptions`",
-    },
-    Parameter {
-        name: "warn",
-        kind: ValueType::Words(WARNINGS),
-        default: "",
-        meaning: "rules of the checker `app` that only give a warning, because what they find may \
+    ),
+    parameter(
+        "warn",
+        ValueType::Words(WARNINGS),
+        "rules of the checker `app` that only give a warning, because what they find may \
                   be intended. If unset, these are `watch-gap` and `retry-storm`",
-    },
-    Parameter {
-        name: "reproduce",
-        kind: ValueType::Text,
-        default: "",
-        meaning: "known etcd bugs that the run may trigger and fail on, instead of avoiding or \
+    ),
+    parameter(
+        "reproduce",
+        ValueType::Text,
+        "known etcd bugs that the run may trigger and fail on, instead of avoiding or \
                   tolerating them: `14370,18667`, or `all`",
-    },
-    Parameter {
-        name: "accept",
-        kind: ValueType::Text,
-        default: "",
-        meaning: "known etcd bugs that do not fail the run: `15247,20418`. `unfixed` means all \
+    ),
+    parameter(
+        "accept",
+        ValueType::Text,
+        "known etcd bugs that do not fail the run: `15247,20418`. `unfixed` means all \
                   that no patch release of the server's minor version fixes. Also the causes of \
                   unknown answers that do not make it undecided: `undecoded-calls`",
-    },
-    Parameter {
-        name: "until",
-        kind: ValueType::Duration,
-        default: "",
-        meaning: "after this time the run only waits for pending operations and is then checked",
-    },
+    ),
+    parameter(
+        "until",
+        ValueType::Duration,
+        "after this time the run only waits for pending operations and is then checked",
+    ),
 ];
 
 /// Sizes of log segments that a seed draws from.
@@ -387,9 +324,14 @@ fn is_measuring(statement: &Statement) -> bool {
     }
 }
 
+/// Whether a statement restarts members with flags that detsim chooses.
+fn changes_flags(statement: &Statement) -> bool {
+    matches!(statement, Statement::Nemesis(nemesis) if nemesis.kind == "reconfigure")
+}
+
 /// Whether a statement causes traffic that exists only as bytes: HTTP, or that of an application.
 fn needs_bytes(statement: &Statement) -> bool {
-    let needs = statement_needs(statement, Vocabulary::EMPTY);
+    let needs = statement_needs(statement, Vocabulary::default());
     matches!(statement, Statement::Workload(it) if it.kind == MONITOR)
         || needs.iter().any(|it| matches!(it, Capability::Apps | Capability::Http))
 }
@@ -443,20 +385,19 @@ impl Options {
         }
         // The last setting wins.
         given.0.reverse();
-        if script.steps().iter().any(|step| is_measuring(step.statement)) {
+        let has_statement = |is_wanted: fn(&Statement) -> bool| {
+            script.statements().any(|(_, statement)| is_wanted(statement))
+        };
+        if has_statement(is_measuring) {
             let costs =
                 CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
             let implied = costs.into_iter().chain([("measure", Value::Switch)]);
             given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
         }
-        let draws_flags = |statement: &Statement| match statement {
-            Statement::Nemesis(nemesis) => nemesis.kind == "reconfigure",
-            _ => false,
-        };
-        if script.statements().any(|(_, it)| draws_flags(it)) {
+        if has_statement(changes_flags) {
             given.0.push(("translate-flags".to_owned(), Value::Switch));
         }
-        if given.has("benchmark") || script.statements().any(|(_, it)| needs_bytes(it)) {
+        if given.has("benchmark") || has_statement(needs_bytes) {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
         }
         if given.has("benchmark") {
@@ -527,13 +468,10 @@ impl Options {
     /// What computing costs in the sandbox, if it takes time.
     pub fn cpu_costs(&self) -> Option<CpuCosts> {
         let [calls, system_call, kilobyte] = CALIBRATION.map(|it| self.settings.duration(it.0));
-        let per_thousand_calls = calls?;
-        let per_system_call = system_call?;
-        let per_kilobyte = kilobyte?;
         (self.is_measured() && !self.settings.has("no-cpu-model")).then_some(CpuCosts {
-            per_thousand_calls,
-            per_system_call,
-            per_kilobyte,
+            per_thousand_calls: calls?,
+            per_system_call: system_call?,
+            per_kilobyte: kilobyte?,
         })
     }
 
@@ -597,22 +535,21 @@ impl Options {
 
     /// Whether members map their databases.
     pub fn mmap(&self) -> bool {
-        self.settings.get("mmap").is_some()
+        self.settings.has("mmap")
     }
 
     /// If members read all values from their files: how many of four reads the page cache serves.
     pub fn stored_value_hits(&self) -> Option<u64> {
-        self.settings.get("stored-values")?;
-        Some(match self.settings.words("stored-values").first().map(String::as_str) {
-            Some("uncached") => 0,
-            Some("mixed") => 3,
+        Some(match self.settings.words("stored-values").first()?.as_str() {
+            "uncached" => 0,
+            "mixed" => 3,
             _ => 4,
         })
     }
 
     /// Whether members hand to workers even what concerns only a few keys.
     pub fn small_steps(&self) -> bool {
-        self.settings.get("small-steps").is_some()
+        self.settings.has("small-steps")
     }
 
     /// Whether servers in the sandbox run from the moment of their `start`.
@@ -672,10 +609,7 @@ impl Options {
 
     /// The names of the defects that are planted into the members, with commas between.
     pub fn planted(&self) -> Option<&str> {
-        match self.settings.0.iter().find(|(name, _)| name == "planted") {
-            Some((_, Value::Text(names))) if names != "none" => Some(names),
-            _ => None,
-        }
+        self.settings.text("planted").filter(|names| *names != "none")
     }
 
     /// The exemptions that checkers do not grant.

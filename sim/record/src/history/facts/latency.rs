@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::{Call, History, Outcome, Time};
+use crate::{Call, History, Time};
 
 /// Nanoseconds from when a put was due to the arrival of its event, within a period, for
 /// watches that already existed at that time.
 pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
     let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
-    let written = operations.filter_map(|it| match (&it.call, &it.outcome) {
-        (Call::Put(_), Some(Outcome::Ok(reply))) => {
-            Some((reply.header.revision, history.load.due(it)))
-        }
+    let written = operations.filter_map(|it| match (&it.call, it.reply()) {
+        (Call::Put(_), Some(reply)) => Some((reply.header.revision, history.load.due(it))),
         _ => None,
     });
     let written: BTreeMap<i64, Time> = written.collect();

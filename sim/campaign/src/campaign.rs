@@ -13,7 +13,7 @@ use crate::progress::Goal;
 use crate::seeds::Seeds;
 use crate::workers::Workers;
 use crate::worlds::Choice;
-use crate::{Context, Usage, interrupt};
+use crate::{About, Context, Usage, interrupt};
 
 /// A case with its seeds. What a case is, only its command knows: a scenario, a crash point, a
 /// step of a rehearsal.
@@ -111,7 +111,7 @@ impl Campaign {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += seconds;
             let text = serde_json::to_string(&state).expect("it is plain data");
-            self.directory.note(self.directory.put(Campaign::UNFINISHED, text));
+            self.directory.save(Campaign::UNFINISHED, text);
         }
     }
 
@@ -157,8 +157,8 @@ impl Campaign {
     /// results. It has not succeeded if a report is missing, or if it was interrupted.
     pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
-            self.directory
-                .note(std::fs::remove_file(self.directory.path().join(Campaign::UNFINISHED)));
+            let marker = self.directory.path().join(Campaign::UNFINISHED);
+            self.directory.note(std::fs::remove_file(&marker).in_file(&marker));
         }
         let write_error = self.directory.write_error().map(str::to_owned);
         let exit_code = match code {

@@ -46,13 +46,16 @@ pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
 pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
     if marks_its_end(recorder) && !plan.lines().any(|line| line.trim() == END) {
         return Err(format!(
-            "the file was cut short: it lacks the line `{END}`, with which detsim ends every plan. \
+            "the file is truncated: it lacks the line `{END}`, with which detsim ends every plan. \
              Get a complete copy. If you have shortened it on purpose, add that line"
         ));
     }
     if !marks_its_end(recorder) && !plan.ends_with('\n') {
-        let what = "the file was cut short: it ends within a line. Get a complete copy";
-        return Err(format!("{what}. If you have edited it, end it with a line break"));
+        return Err(
+            "the file is truncated: it ends in the middle of a line. Get a complete copy. \
+                    If you have edited it, end it with a line break"
+                .to_owned(),
+        );
     }
     Ok(())
 }
@@ -175,20 +178,23 @@ fn server(given: &str) -> Option<ServerBinary> {
     };
     let words: Vec<&str> = given.split_whitespace().collect();
     let [name @ ("etcd" | "detcd"), version, ref rest @ ..] = words[..] else { return None };
-    let mut sha256 = None;
-    let mut origin = None;
+    let is_version =
+        version.starts_with(|first: char| first.is_ascii_digit()) && !version.contains('/');
+    let mut binary = ServerBinary {
+        name: name.to_owned(),
+        version: version.to_owned(),
+        sha256: None,
+        origin: None,
+        path,
+    };
     for word in rest {
         match word.split_once('=')? {
-            ("sha256", value) => sha256 = Some(value.to_owned()),
-            ("origin", value) => origin = Some(value.to_owned()),
+            ("sha256", value) => binary.sha256 = Some(value.to_owned()),
+            ("origin", value) => binary.origin = Some(value.to_owned()),
             _ => return None,
         }
     }
-    let is_version =
-        version.starts_with(|first: char| first.is_ascii_digit()) && !version.contains('/');
-    let name = name.to_owned();
-    let version = version.to_owned();
-    is_version.then_some(ServerBinary { name, version, sha256, origin, path })
+    is_version.then_some(binary)
 }
 
 #[cfg(test)]

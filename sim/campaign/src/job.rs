@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
 use detsim_deployment::read_launcher;
+use detsim_record::words::panic_message;
 use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 
 use crate::library::{Form, Loaded};
@@ -206,14 +207,11 @@ fn execute<T: Default>(
         Ok(Ok(ran)) => ran,
         Ok(Err(WorldError::Harness(what))) => (broken(&setup, what), T::default()),
         Ok(Err(lack)) => {
-            let verdict = Verdict::Skipped;
             let reason = lack.to_string();
-            (RunRecord { verdict, reason, ..unrun(&setup) }, T::default())
+            (RunRecord { verdict: Verdict::Skipped, reason, ..unrun(&setup) }, T::default())
         }
         Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
-            let what = format!("the harness panicked: {}", text.unwrap_or_default());
+            let what = format!("the harness panicked: {}", panic_message(&*panic));
             (broken(&setup, what), T::default())
         }
     };
@@ -283,30 +281,26 @@ fn judged(
         })
     });
     record.environment = choice.environment().cloned();
-    if is_abandoned {
-        // The history may be too large to be written.
-        let record = if memory::shortage().is_some() {
-            RunRecord { plan: record.plan, ..unrun(setup) }
-        } else {
-            record
-        };
-        return RunRecord { verdict: Verdict::Undecided, reason, ..record };
-    }
     let length = record.history.operations.len() + record.history.watched.len();
-    if length < LONG_HISTORY || choice.has_audience() {
-        return detsim::run::judge(&registry, record);
-    }
-    judge_until_interrupted(registry, record).unwrap_or_else(|| RunRecord {
-        verdict: Verdict::Undecided,
-        reason,
-        ..unrun(setup)
-    })
+    let unchecked = if is_abandoned && memory::shortage().is_some() {
+        // The history may be too large to be written.
+        RunRecord { plan: record.plan, ..unrun(setup) }
+    } else if is_abandoned {
+        record
+    } else if length < LONG_HISTORY || choice.has_audience() {
+        return run::judge(&registry, record);
+    } else if let Some(checked) = judge_until_interrupted(registry, record) {
+        return checked;
+    } else {
+        unrun(setup)
+    };
+    RunRecord { verdict: Verdict::Undecided, reason, ..unchecked }
 }
 
 /// Checkers cannot be stopped, so they get a thread that is left behind if a signal arrives.
 fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
-        let judged = detsim::run::judge(&registry, record);
+        let judged = run::judge(&registry, record);
         RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..judged }
     });
     while !judge.is_finished() {

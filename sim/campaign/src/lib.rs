@@ -31,6 +31,7 @@ mod campaign;
 mod context;
 pub mod criteria;
 pub mod demands;
+mod error;
 pub mod header;
 pub mod interrupt;
 mod investigate;
@@ -48,15 +49,7 @@ pub mod worlds;
 
 pub use campaign::{Campaign, Conclusion, Series};
 pub use context::{Context, MakeHosted, Provider};
+pub use error::{About, USAGE, Usage};
 pub use investigate::{bundle, inside};
 pub use named::Named;
 pub use reporting::{evidence, output_directory};
-
-/// The exit code for an invalid command line or an unreadable script.
-pub const USAGE: u8 = 2;
-
-/// Why a campaign cannot run, for its user: a wrong option or script, or a file that cannot be read
-/// or written. Runs that fail are results, and never this.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Usage(pub String);

@@ -60,10 +60,9 @@ pub fn shrink_run(
 /// The shrunk scenario's text, with a header on its origin, finding and requirements.
 pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let Shrunk { script, record, ingredients, is_minimal, often, is_unfinished } = shrunk;
-    let often = match often {
-        Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
-        None => String::new(),
-    };
+    let often = often.map_or(String::new(), |often| {
+        format!(" {often} of {SAMPLE} other seeds fail the same way.")
+    });
     let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
     let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
     let verb = if *is_minimal { "Needs" } else { "Shrunk to" };

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -118,6 +119,27 @@ impl Pool {
             drop(sender);
             self.follow(results, &clocks, read);
         });
+    }
+
+    /// Does `work` on each item in parallel, and returns the results in the order of the items.
+    /// Results are missing if the budget is spent or a signal arrives. `has_failed` says which
+    /// results the progress display counts as findings.
+    pub fn map<I, T: Send>(
+        &mut self,
+        items: impl Iterator<Item = I> + Send,
+        work: impl Fn(I) -> T + Sync,
+        has_failed: impl Fn(&T) -> bool,
+    ) -> Vec<T> {
+        let mut results = BTreeMap::new();
+        self.run(
+            items.enumerate(),
+            |(index, item)| (index, work(item)),
+            |(index, result), progress| {
+                progress.count(has_failed(&result));
+                results.insert(index, result);
+            },
+        );
+        results.into_values().collect()
     }
 
     /// Reads results and shows progress until all workers have stopped.

@@ -25,11 +25,12 @@ pub fn hand_over(world: &'static str) -> Result<MakeHosted, Usage> {
     if error.kind() != ErrorKind::NotFound {
         return Err(Usage(format!("--world {world}: {}: {error}", program.display())));
     }
-    let install = "cargo install --locked --path sim/worlds/hosted/cli";
-    let install = match world {
-        "madsim" => format!("RUSTFLAGS='--cfg madsim' {install} --features madsim"),
-        _ => install.to_owned(),
-    };
-    let what = format!("--world {world} needs the program {name}, beside this one or on the PATH");
-    Err(Usage(format!("{what}. In the repository, run\n    {install}")))
+    let mut install = "cargo install --locked --path sim/worlds/hosted/cli".to_owned();
+    if world == "madsim" {
+        install = format!("RUSTFLAGS='--cfg madsim' {install} --features madsim");
+    }
+    Err(Usage(format!(
+        "--world {world} needs the program {name}, beside this one or on the PATH. To install it, \
+         run this in detsim's repository:\n    {install}"
+    )))
 }

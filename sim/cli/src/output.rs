@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
-use std::path::Path;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ColorChoice};
 use detsim_campaign::paths::shown;
-use detsim_campaign::{Conclusion, Usage, interrupt, output_directory};
+use detsim_campaign::{Conclusion, interrupt};
 use detsim_jobs::cases::{failure_line, own_case};
 use detsim_record::Verdict;
 use detsim_reports::junit;
@@ -29,24 +28,16 @@ pub struct ColourArgs {
         default_value = "auto",
         default_missing_value = "always"
     )]
-    colour: When,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum When {
-    Auto,
-    Always,
-    Never,
+    colour: ColorChoice,
 }
 
 impl ColourArgs {
     /// The colour mode for standard output.
     pub fn colours(self) -> Colours {
-        let is_plain = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_shown = match self.colour {
-            When::Always => true,
-            When::Never => false,
-            When::Auto => std::io::stdout().is_terminal() && !is_plain("NO_COLOR"),
+            ColorChoice::Auto => std::io::stdout().is_terminal() && !is_disabled,
+            choice => choice == ColorChoice::Always,
         };
         if is_shown { Colours::Ansi } else { Colours::None }
     }
@@ -71,10 +62,4 @@ pub fn junit(runs: &[RunSummary], own: &[RunSummary]) -> String {
 pub fn index(conclusion: &Conclusion) -> Option<String> {
     let file = conclusion.directory.join("index.html");
     file.is_file().then(|| shown(&file))
-}
-
-/// Writes a file that an option names.
-pub fn write(file: &Path, contents: String) -> Result<(), Usage> {
-    output_directory::write(file, contents)
-        .map_err(|error| Usage(format!("{}: {error}", shown(file))))
 }

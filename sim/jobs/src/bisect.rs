@@ -11,7 +11,7 @@ use detsim_campaign::library::Loaded;
 use detsim_campaign::progress::Goal;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Context, Usage, header};
+use detsim_campaign::{About, Context, Usage, header};
 use detsim_record::words::counted;
 use detsim_record::{Finding, Release, RunRecord, Verdict};
 use serde::Serialize;
@@ -125,21 +125,19 @@ impl<'a> Tester<'a> {
     /// Refuses whatever would give every build the same wrong result.
     fn new(context: &Context, options: &'a Options) -> Result<Tester<'a>, Usage> {
         let scenario = context.library().one(&options.scenario)?;
-        let wrong = |what: &str| Usage(format!("{}: {what}", scenario.name));
         if scenario.expects_finding() && !context.criteria.fails_on(FINDINGS) {
-            return Err(wrong(
-                "remove `expect finding` or add `--fail-on findings`, so that a build with the bug fails",
-            ));
+            return Err("remove `expect finding` or add `--fail-on findings`, so that a build with the bug fails").about(&scenario.name);
         }
         if let Some(name) = &options.finding {
             let is_rule =
                 context.registry.parse("", &format!("cluster n1\nallow finding {name}")).is_ok();
             if !is_rule || !name.contains('/') {
-                let hint = "`detsim list checkers` lists them";
-                return Err(Usage(format!("--finding: there is no rule `{name}`; {hint}")));
+                return Err(Usage(format!(
+                    "--finding: there is no rule `{name}`; `detsim list checkers` lists the rules"
+                )));
             }
         }
-        let own = header::read(&scenario.story).map_err(|it| wrong(&it))?.unwrap_or_default();
+        let own = header::read(&scenario.story).about(&scenario.name)?.unwrap_or_default();
         let others = own.servers.iter().skip(1);
         let context = Context {
             world: Some(detsim_sandbox::NAME.to_owned()),
@@ -173,13 +171,7 @@ impl<'a> Tester<'a> {
         let mut pool = workers.begin(Goal::default());
         pool.progress.status = Some(format!("testing {}", build.name));
         let run = |seed| run_in(&choice, &self.scenario, seed);
-        let mut records = Vec::new();
-        pool.run(seeds.into_iter(), run, |record, progress| {
-            progress.count(false);
-            records.push(record);
-        });
-        records.sort_by_key(|it| it.seed);
-        records.iter().for_each(|it| build.add(it));
+        pool.map(seeds.into_iter(), run, |_| false).iter().for_each(|record| build.add(record));
         true
     }
 
@@ -231,10 +223,9 @@ impl<'a> Tester<'a> {
                         .flat_map(|it| Some(format!("\n{}: {}", it.name, it.obstacle.as_ref()?)));
                     let why = String::from_iter(why);
                     let [first, last] = &ends;
-                    let runs = first.runs;
-                    let [first, last] = [&first.name, &last.name];
                     return Err(Usage(format!(
-                        "neither {first} nor {last} shows the failure in {runs} runs{why}"
+                        "neither {} nor {} shows the failure in {} runs{why}",
+                        first.name, last.name, first.runs
                     )));
                 }
             }
@@ -260,9 +251,10 @@ pub fn bisect(
     let names = builds.iter().map(|range| expand(range)).collect::<Result<Vec<_>, _>>()?.concat();
     let tester = Tester::new(context, options)?;
     let [first, .., last] = &names[..] else {
-        let what =
-            "name at least two builds, as in `3.5.0..3.5.16`, or test one with --failure-rate";
-        return Err(Usage(what.to_owned()));
+        return Err(Usage(
+            "name at least two builds, as in `3.5.0..3.5.16`, or test one with --failure-rate"
+                .to_owned(),
+        ));
     };
     let mut ends = [first, last].map(|name| tester.obtain(name));
     if let Some(why) = ends.iter().find_map(|build| build.obstacle.clone()) {

@@ -7,8 +7,7 @@ use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use detsim::language::ast::{Action, Statement, Target};
 use detsim::language::value::{ValueType, meant, words};
 use detsim::measure::disk::{self, Syncs};
-use detsim_campaign::Usage;
-use detsim_campaign::paths::shown;
+use detsim_campaign::{About, Usage};
 
 use crate::settings::{self, ANY, Legal};
 
@@ -77,10 +76,8 @@ impl Disk {
 ///
 /// If the file is neither fio's JSON nor a page of etcd's metrics.
 pub fn read_disk(file: &Path) -> Result<DiskModel, Usage> {
-    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-    let read = text.and_then(|text| disk::read(&text));
-    let Syncs { percentiles, bandwidth, iops, .. } =
-        read.map_err(|why| Usage(format!("{}: {why}", shown(file))))?;
+    let text = std::fs::read_to_string(file).in_file(file)?;
+    let Syncs { percentiles, bandwidth, iops, .. } = disk::read(&text).in_file(file)?;
     let sync = Some(SyncTime::Percentiles(percentiles));
     Ok(DiskModel { sync, bandwidth, iops, ..DiskModel::default() })
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use detsim_campaign::demands::{Demands, Gate};
 use detsim_campaign::output_directory::{OutputDirectory, copy_tree};
 use detsim_campaign::paths::shown;
-use detsim_campaign::{Campaign, Context, Usage};
+use detsim_campaign::{About, Campaign, Context, Usage};
 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};
@@ -44,13 +44,13 @@ pub fn merge(
     let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.directory.path();
     for from in directories {
-        let fail = |error| Usage(format!("cannot copy {}: {error}", shown(from)));
-        let from = from.canonicalize().map_err(fail)?;
-        let into = into.canonicalize().map_err(fail)?;
+        let action = format!("cannot copy {}", shown(from));
+        let from = from.canonicalize().about(&action)?;
+        let into = into.canonicalize().about(&action)?;
         if into.starts_with(&from) {
             return Err(Usage(format!("--out: {} is within a shard's directory", shown(&into))));
         }
-        copy_tree(&from, &into, &own).map_err(fail)?;
+        copy_tree(&from, &into, &own).about(&action)?;
     }
     let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
     let campaign = Campaign::new(context.workers(), recorder.directory.clone(), gate);

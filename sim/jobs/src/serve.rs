@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use detsim::language::ast::{Line, Statement};
-use detsim::language::value::{Settings, Value};
+use detsim::language::ast::Statement;
+use detsim::language::value::Value;
 use detsim_campaign::demands::Gate;
 use detsim_campaign::evidence::keep_run;
 use detsim_campaign::job::{draw, run_in};
@@ -48,8 +48,9 @@ pub fn serve(
     let directory = OutputDirectory::open(context.out.as_deref(), "serve")?;
     interrupt::defer();
     let name = &scenario.name;
-    let hint = "Ctrl-C stops it and checks the history";
-    context.monitor.note(&format!("serving {name} with seed {seed}; {hint}"));
+    context
+        .monitor
+        .note(&format!("serving {name} with seed {seed}; Ctrl-C stops it and checks the history"));
     let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
     let record = run_in(&watched, &scenario, seed);
     // This command has only one world, and no option for it.
@@ -69,17 +70,13 @@ pub fn serve(
 fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
     let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
-    let check = (!has_check).then(|| Statement::Check { checkers: vec!["all".to_owned()] });
-    let line = |statement| Line { statement: Some(statement), ..Line::default() };
-    script.lines.extend(check.map(line));
-    // Before the last checks, which would end the applications.
-    let acts = |line: &Line| {
-        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
-    };
-    let end = script.lines.iter().rposition(acts).map_or(0, |last| last + 1);
-    script.lines.insert(end, line(Statement::Wait(FOREVER)));
-    // A cluster that is not as its scenario expects would be served until a signal arrives.
-    let option = Settings(vec![("fail-fast".to_owned(), Value::Switch)]);
-    *script = script.before_cluster(Statement::Option(option));
+    if !has_check {
+        script.lines.push(Statement::Check { checkers: vec!["all".to_owned()] }.into());
+    }
+    // The wait goes before the final checks, because a check stops the applications.
+    let end = script.last_step().map_or(0, |last| last + 1);
+    script.lines.insert(end, Statement::Wait(FOREVER).into());
+    // Without `fail-fast`, a cluster that has failed an expectation would be served until a signal.
+    *script = script.with_option("fail-fast", Value::Switch);
     scenario
 }

@@ -8,7 +8,6 @@ use detsim::language::steps::PIN;
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::output_directory::{OutputDirectory, write};
-use detsim_campaign::paths::shown;
 use detsim_campaign::shrink::{scenario_text, shrink_run};
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Context, Named, Usage, interrupt};
@@ -27,12 +26,8 @@ const KINDS_MAX: usize = 5;
 /// What to shrink.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
-    pub run: String,
-    /// The seed, if the file has none. `None` means the first seed that fails.
-    pub seed: Option<u64>,
-    /// Whether the programs of a bundle may run without the monitor's confirmation.
-    pub is_trusted: bool,
+    /// The failing run. If it names no seed, the first seed that fails is used.
+    pub source: Source,
     /// The CPU time of all attempts. Shrinking stops earlier when it has tried every edit.
     pub budget: Duration,
     /// The lines that contain one of these texts stay as they are.
@@ -120,10 +115,8 @@ fn shrink_one(
         html_report: format!("{name}-small.html"),
     };
     let command = command::line(["detsim", "replay", &small.scenario]);
-    directory
-        .put(&small.scenario, scenario_text(&loaded, &shrunk))
-        .and_then(|_| directory.put_run(&small.html_report, &shrunk.record, &command))
-        .map_err(|error| Usage(format!("{}: {error}", shown(directory.path()))))?;
+    directory.put(&small.scenario, scenario_text(&loaded, &shrunk))?;
+    directory.put_run(&small.html_report, &shrunk.record, &command)?;
     Ok(small)
 }
 
@@ -133,9 +126,7 @@ fn shrink_one(
 ///
 /// If the run cannot be read or does not fail, or the result cannot be written.
 pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
-    let Options { seed, is_trusted, .. } = *options;
-    let source = Source { name: options.run.clone(), seed, is_trusted };
-    let (Named { mut loaded, seed, choice }, _) = find(context, &source)?;
+    let (Named { mut loaded, seed, choice }, _) = find(context, &options.source)?;
     choice.require_deterministic("shrink")?;
     options.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
     let record = failing(&loaded, seed, &choice)?;
@@ -145,37 +136,33 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     let budget = options.budget.saturating_sub(Duration::from_nanos(record.cpu_ns));
     let shrunk = shrink_run(&loaded, record, &choice, budget, context.workers())?;
     let text = scenario_text(&loaded, &shrunk);
-    let kept = match &options.file {
+    let file = match &options.file {
         Some(file) => write(file, &text).map(|()| file.clone()),
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "shrink")?;
             let name = directory.name(&RunRecord::of(&loaded.name, seed));
             directory.put(&format!("{name}.scenario"), &text)
         }
-    };
-    let file = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;
+    }?;
     Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished })
 }
 
 /// The named run, or the scenario's first failing run.
 fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
-    let seeds = seed.map_or(1..=SEEDS, |seed| seed..=seed);
-    let mut last = None;
-    for seed in seeds.clone() {
-        let record = run_in(choice, loaded, seed);
-        if record.verdict >= Verdict::Unmet {
-            return Ok(record);
-        }
-        last = Some(record);
-    }
     let name = &loaded.name;
-    let Some(record) = last.filter(|_| seeds.start() == seeds.end()) else {
-        return Err(Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}")));
+    let has_failed = |record: &RunRecord| record.verdict >= Verdict::Unmet;
+    let Some(seed) = seed else {
+        let found = (1..=SEEDS).map(|seed| run_in(choice, loaded, seed)).find(has_failed);
+        return found.ok_or_else(|| {
+            Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}"))
+        });
     };
+    let record = run_in(choice, loaded, seed);
+    if has_failed(&record) {
+        return Ok(record);
+    }
     let verdict = record.verdict.name();
-    let seed = record.seed;
-    let reason = &record.reason;
-    let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    let why = if record.reason.is_empty() { String::new() } else { format!(": {}", record.reason) };
     Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }
 

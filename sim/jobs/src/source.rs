@@ -6,7 +6,7 @@ use detsim::Json;
 use detsim_campaign::bundle::Bundle;
 use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::{is_bundle, shown};
-use detsim_campaign::{Context, Named, Usage};
+use detsim_campaign::{About, Context, Named, Usage};
 use detsim_record::RunRecord;
 
 /// Names one run.
@@ -52,10 +52,8 @@ pub(crate) fn is_record(path: &Path) -> bool {
 }
 
 pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
-    let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
-    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
-    RunRecord::from_json(&text)
-        .map_err(|error| fail(format!("cannot be read as a run record: {error}")))
+    let text = std::fs::read_to_string(path).in_file(path)?;
+    RunRecord::from_json(&text).about("cannot be read as a run record").in_file(path)
 }
 
 /// Lists the programs of a bundle, and asks whether they may run, unless it is trusted.

@@ -136,7 +136,11 @@ fn a_failure_is_replayed_explained_compared_and_shrunk() {
     assert_eq!(difference.records.map(|run| run.verdict), [Verdict::Unmet, Verdict::Passed]);
 
     let budget = Duration::from_secs(600);
-    let options = shrink::Options { run: name, budget, ..shrink::Options::default() };
+    let options = shrink::Options {
+        source: Source { name, ..Source::default() },
+        budget,
+        ..shrink::Options::default()
+    };
     let shrunk = shrink::shrink(&files.context("small"), &options).unwrap();
     assert!(shrunk.text.contains("value=w") && !shrunk.is_unfinished, "{}", shrunk.text);
 }
@@ -151,8 +155,7 @@ fn a_failure_under_workloads_becomes_a_few_requests() {
     let files = Files::new();
     let run = files.write("wiped", WIPED);
     let options = shrink::Options {
-        run,
-        seed: Some(1),
+        source: Source { name: run, seed: Some(1), is_trusted: false },
         budget: Duration::from_secs(600),
         ..Default::default()
     };

@@ -10,7 +10,7 @@ use detsim_kernel::seed::RandomSource;
 use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
 
 use super::performance::PerformanceExpectation;
-use super::value::Settings;
+use super::value::{Settings, Value};
 use crate::capability::Capability;
 use crate::fault::{
     BackupDamage, ClockFault, CrashPoint, DiskFault, DiskModel, MessageClass, Stall,
@@ -53,7 +53,25 @@ pub enum Repeat {
     },
 }
 
+impl From<Statement> for Line {
+    fn from(statement: Statement) -> Line {
+        Line { statement: Some(statement), ..Line::default() }
+    }
+}
+
 impl Script {
+    /// Returns a copy with the line `option NAME=VALUE` inserted before the `cluster` line.
+    pub fn with_option(&self, name: &str, value: Value) -> Script {
+        self.before_cluster(Statement::Option(Settings(vec![(name.to_owned(), value)])))
+    }
+
+    /// The index of the last line that does something other than `check`.
+    pub fn last_step(&self) -> Option<usize> {
+        self.lines.iter().rposition(|line| {
+            !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
+        })
+    }
+
     /// The script with a statement inserted before its `cluster` line.
     pub fn before_cluster(&self, statement: Statement) -> Script {
         self.with(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
@@ -65,7 +83,7 @@ impl Script {
     pub fn with(&self, statement: Statement, is_below: impl Fn(&Line) -> bool) -> Script {
         let mut script = self.clone();
         let index = script.lines.iter().take_while(|line| !is_below(line)).count();
-        script.lines.insert(index, Line { statement: Some(statement), ..Line::default() });
+        script.lines.insert(index, statement.into());
         script
     }
 

@@ -202,9 +202,7 @@ fn set_option(script: &mut Script, name: &str, value: Value) {
     let option = Statement::Option(Settings(vec![(name.to_owned(), value)]));
     let is_option = |line: &Line| matches!(line.statement, Some(Statement::Option(_)));
     match script.lines.iter().rposition(is_option) {
-        Some(last) => {
-            script.lines.insert(last + 1, Line { statement: Some(option), ..Line::default() });
-        }
+        Some(last) => script.lines.insert(last + 1, option.into()),
         None => *script = script.before_cluster(option),
     }
 }

@@ -9,8 +9,8 @@ use detsim::language::nearest;
 use detsim_record::former_names;
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
-use crate::Usage;
 use crate::paths::shown;
+use crate::{About, Usage};
 
 /// The files that are read unless another is named: today's, and that of version 0.2.0. Neither
 /// need exist.
@@ -61,8 +61,7 @@ impl Mutes {
         let usual = USUAL.iter().rev().map(Path::new).filter(|it| named.is_none() && it.exists());
         let mut mutes = Mutes::default();
         for file in usual.chain(named) {
-            let bytes = std::fs::read(file)
-                .map_err(|error| Usage(format!("cannot read {}: {error}", shown(file))))?;
+            let bytes = std::fs::read(file).about(format!("cannot read {}", shown(file)))?;
             mutes.add(file, &String::from_utf8_lossy(&bytes));
         }
         mutes.require_keywords()?;

@@ -14,7 +14,7 @@ use detsim_servers::goroutines;
 use crate::job::{Job, in_steps, run_in, supervise};
 use crate::output_directory::OutputDirectory;
 use crate::worlds::Choice;
-use crate::{Usage, interrupt};
+use crate::{About, Usage, interrupt};
 
 /// A host at one moment.
 #[derive(Debug)]
@@ -40,13 +40,14 @@ impl Host {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn save(&self, directory: &OutputDirectory) -> io::Result<()> {
+    pub fn save(&self, directory: &OutputDirectory) -> Result<(), Usage> {
         for DiskFile { path, bytes, length } in &self.files {
             let is_inside =
                 Path::new(path).components().all(|it| matches!(it, Component::Normal(_)));
             assert!(is_inside, "a simulated disk resolves `..` before it creates {path}");
             let file = directory.put(&format!("{}/{path}", self.stem), bytes)?;
-            std::fs::File::options().write(true).open(file)?.set_len(*length)?;
+            let opened = std::fs::File::options().write(true).open(&file);
+            opened.and_then(|opened| opened.set_len(*length)).in_file(&file)?;
         }
         if !self.dump.is_empty() {
             directory.put(&format!("{}.goroutines", self.stem), &self.dump)?;
@@ -146,7 +147,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
         }
         gdb.is_ok()
     })?;
-    gdb.and_then(|mut it| it.wait()).map(drop).map_err(|error| Usage(format!("--gdb: {error}")))
+    gdb.and_then(|mut gdb| gdb.wait()).map(drop).about("--gdb")
 }
 
 /// Starts gdb, and waits until it has stopped the process.
@@ -169,9 +170,10 @@ fn attach(GuestProcess { id, program, load_bias }: &GuestProcess) -> io::Result<
     ] {
         gdb.args(["-ex", &command]);
     }
-    let started = gdb.arg("--quiet").spawn();
-    let mut gdb =
-        started.map_err(|error| io::Error::other(format!("cannot start gdb: {error}")))?;
+    let mut gdb = gdb
+        .arg("--quiet")
+        .spawn()
+        .map_err(|error| io::Error::other(format!("cannot start gdb: {error}")))?;
     let status = || std::fs::read_to_string(format!("/proc/{id}/status"));
     while gdb.try_wait()?.is_none() && status()?.contains("TracerPid:\t0") {
         std::thread::sleep(Duration::from_millis(10));

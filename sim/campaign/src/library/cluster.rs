@@ -8,9 +8,9 @@ use detsim::run::Registry;
 use detsim::swarm::Cluster;
 use detsim_deployment::{Deployment, RUNNING, Request};
 
-use super::{Form, Loaded};
-use crate::Usage;
+use super::{Form, Loaded, has_deployment_extension};
 use crate::paths::{is_bundle, shown, tidy_path};
+use crate::{About, Usage};
 
 /// How the comments begin that tell what was changed or assumed when the files were read.
 pub const CAVEAT: &str = "Note: ";
@@ -42,7 +42,7 @@ pub fn ignored(named: &[String]) -> Vec<String> {
     let entries = named.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
     let is_ignored = |file: &&String| {
-        [".service", ".yaml", ".yml"].iter().any(|ending| file.ends_with(ending))
+        has_deployment_extension(file)
             && named.iter().all(|name| tidy_path(name) != **file)
             && read(Request { files: vec![file.into()], ..Request::default() }).is_ok()
     };
@@ -71,9 +71,9 @@ pub fn read(request: Request) -> Result<Deployment, Usage> {
 pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     let name = Vec::from_iter(files.split(',').map(tidy_path)).join(",");
     let files = files.split(',').map(PathBuf::from).collect();
-    let deployment = read(Request { files, ..Request::default() }).map_err(|why| {
-        Usage(format!("{name} is no scenario, so it is read as a deployment: {why}"))
-    })?;
+    let deployment = read(Request { files, ..Request::default() }).about(format!(
+        "{name} is not a scenario, so detsim tried to read it as a deployment file"
+    ))?;
     let mut lines = vec!["# World: sandbox".to_owned()];
     lines.extend(deployment.release.iter().map(|release| format!("# Server: etcd {release}")));
     let guesses = deployment.guesses.iter().map(|guess| &guess.what);

@@ -19,7 +19,7 @@ use detsim_results::nights::GENERATED;
 use serde::Deserialize;
 
 use crate::paths::{is_bundle, shown};
-use crate::{Usage, criteria, header};
+use crate::{About, Usage, criteria, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::choices::Template;
@@ -128,8 +128,8 @@ impl Loaded {
 
     /// The header comment as one paragraph.
     pub fn description(&self) -> String {
-        let prose = self.story.iter().filter(|it| !header::is_own(it));
-        prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
+        let prose = self.story.iter().filter(|line| !header::is_own(line));
+        Vec::from_iter(prose.cloned()).join(" ")
     }
 
     /// The capabilities that it needs of a world, with any seed.
@@ -219,10 +219,10 @@ impl Library {
     pub fn find(registry: Registry) -> Library {
         let here = std::env::current_dir().unwrap_or_default();
         let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
-        if let Some(root) = root {
-            return Library::in_directory(&root, registry);
-        }
-        Library::embedded(registry)
+        root.map_or_else(
+            || Library::embedded(registry),
+            |root| Library::in_directory(&root, registry),
+        )
     }
 
     /// The scenarios that were shipped with the binary.
@@ -378,8 +378,7 @@ fn load_file(name: &str, path: &Path, registry: Registry) -> Result<Loaded, Usag
     if is_bundle(path) {
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
+    let text = std::fs::read_to_string(path).in_file(path)?;
     load(name, &shown(path), &planned(path, text)?, registry)
 }
 
@@ -416,11 +415,11 @@ pub fn parse(
     text: &str,
     registry: Registry,
 ) -> Result<(Loaded, Vec<Script>), Usage> {
-    // This comes first, because a line that was cut may not parse.
-    if let Ok(Some(recorder)) = header::recorded_by(text) {
-        header::require_complete(text, &recorder).map_err(|why| Usage(format!("{file}: {why}")))?;
+    // This check comes first, because a truncated line would give a misleading syntax error.
+    let recorded_by = header::recorded_by(text).about(file)?;
+    if let Some(recorder) = &recorded_by {
+        header::require_complete(text, recorder).about(file)?;
     }
-    let recorded_by = header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
     let vocabulary = registry.vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
     let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
@@ -450,10 +449,7 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
         plan: String,
     }
     let (what, plan) = match text.trim_start().chars().next() {
-        Some('{') => {
-            let record: Option<Record> = serde_json::from_str(&text).ok();
-            ("record", record.map(|record| record.plan))
-        }
+        Some('{') => ("record", serde_json::from_str(&text).ok().map(|Record { plan }| plan)),
         Some('<') => ("report", run_report::plan_of(&text)),
         _ => return Ok(text),
     };
@@ -461,15 +457,21 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
     plan.ok_or_else(|| Usage(format!("{}: this {what} contains no plan to replay", shown(path))))
 }
 
+/// Whether a file is named like a systemd unit or a manifest.
+fn has_deployment_extension(name: &str) -> bool {
+    [".service", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension))
+}
+
 /// Formats only a file's first errors, since later ones often have the same cause.
 fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
+    if has_deployment_extension(name) {
+        return Usage(format!(
+            "{name} is not a scenario. To test a configuration of etcd, use `detsim rehearse`"
+        ));
+    }
     let mut shown: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
     if errors.len() > ERRORS_MAX {
         shown.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
-    }
-    if [".service", ".yaml", ".yml"].iter().any(|it| name.ends_with(it)) {
-        shown =
-            vec![format!("{name} is no scenario. To test a configuration, use `detsim rehearse`")];
     }
     Usage(shown.join("\n"))
 }

@@ -1,7 +1,6 @@
 //! Saves a run's HTML report, `NAME.html`, and its members' files, in the directory `NAME.members`.
 //! These are each member's log and, for real servers, the data directories and saved snapshots.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,8 +10,8 @@ use detsim_reports::run_report;
 use detsim_results::run_summary::RunSummary;
 
 use super::output_directory::{OutputDirectory, write};
-use crate::Usage;
 use crate::paths::{is_same, shown};
+use crate::{About, Usage};
 
 /// Writes the report of a run to `file`, and the members' files beside it. `command` replays the
 /// run.
@@ -20,7 +19,7 @@ use crate::paths::{is_same, shown};
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> io::Result<()> {
+pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<(), Usage> {
     // Nothing can lie beside a pipe or a terminal.
     let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
     let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
@@ -32,7 +31,9 @@ pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> io::Resul
     write(file, run_report::html_with_files(record, command, Some(&name)))?;
     match &record.evidence.directory {
         Some(directory) if is_same(directory.path(), &target) => Ok(()),
-        Some(directory) if directory.path().exists() => copy_directory(directory.path(), &target),
+        Some(directory) if directory.path().exists() => {
+            copy_directory(directory.path(), &target).in_file(&target)
+        }
         _ => write_logs(&target, record),
     }
 }
@@ -42,7 +43,7 @@ pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> io::Resul
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write_logs(target: &Path, record: &RunRecord) -> io::Result<()> {
+pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
     let members = record.history.members.iter().zip(&record.evidence.logs);
     for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
@@ -64,10 +65,8 @@ pub fn keep_run(
     summary: &mut RunSummary,
 ) -> Result<String, Usage> {
     let name = target.name(record);
-    let location = shown(target.path());
-    let kept = target.keep(&name, record, summary);
-    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
-    Ok(format!("{location}/{name}.html"))
+    target.keep(&name, record, summary)?;
+    Ok(format!("{}/{name}.html", shown(target.path())))
 }
 
 /// Gives a record that was read from `file` the real servers' files that were kept beside it.

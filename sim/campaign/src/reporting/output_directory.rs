@@ -15,14 +15,12 @@ use std::sync::{Mutex, OnceLock};
 
 use detsim::Json;
 use detsim_record::RunRecord;
-use detsim_reports::sweep::catalog::{self, Catalog};
-use detsim_reports::{Markup, sweep};
 use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
-use crate::Usage;
 use crate::paths::shown;
 use crate::workers::lock;
+use crate::{About, Usage};
 
 /// The number of runs per failure whose records and reports are kept regardless of length.
 const ALIKE: u32 = 10;
@@ -40,17 +38,37 @@ enum Origin {
     Found,
 }
 
+/// Limits how many runs with the same scenario and failure are saved.
+///
+/// For each such pair, it holds the number of saved runs and the fewest operations among them.
+#[derive(Debug, Default)]
+pub struct SavedRuns(BTreeMap<(String, String), (u32, u64)>);
+
+impl SavedRuns {
+    /// Returns whether to save a run, and counts it if so. After `limit` similar runs, only a run
+    /// that is shorter than all of them is saved.
+    pub fn admit(&mut self, run: &RunSummary, limit: u32) -> bool {
+        let key = (run.scenario.clone(), run.failure().to_owned());
+        let (count, fewest) = self.0.entry(key).or_insert((0, u64::MAX));
+        if *count >= limit && run.operations >= *fewest {
+            return false;
+        }
+        *count += 1;
+        *fewest = run.operations.min(*fewest);
+        true
+    }
+}
+
 /// An open output directory. If newly created and still empty, it is removed on drop.
 #[derive(Debug)]
 pub struct OutputDirectory {
     directory: PathBuf,
     /// An exclusive lock, held while the directory is open.
-    _lock: Option<File>,
+    _lock: File,
     origin: Origin,
     /// The run names already assigned.
     names: Mutex<BTreeSet<String>>,
-    /// How many records are kept of a scenario's failure, and the fewest operations among them.
-    kept: Mutex<BTreeMap<(String, String), (u32, u64)>>,
+    kept: Mutex<SavedRuns>,
     write_error: OnceLock<String>,
 }
 
@@ -63,23 +81,22 @@ impl OutputDirectory {
     pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
         let location = named.map_or_else(|| usual(command), Path::to_owned);
         let fail = |error: io::Error| {
-            let why = format!("cannot write reports to {}: {error}", shown(&location));
-            Usage(if named.is_none() {
-                format!("{why}; `--out` names another directory")
-            } else {
-                why
-            })
+            let location = shown(&location);
+            Usage(format!(
+                "cannot write reports to {location}: {error}; use `--out` to name another directory"
+            ))
         };
-        let Some(directory) = named else {
-            let directory = numbered(&location).map_err(fail)?;
-            return OutputDirectory::of(directory, Origin::Numbered);
-        };
-        let origin = if directory.exists() { Origin::Found } else { Origin::Named };
-        fs::create_dir_all(directory).map_err(fail)?;
-        let output = OutputDirectory::of(directory.to_owned(), origin)?;
-        if fs::read_dir(directory).map_err(fail)?.next().is_some() {
-            let what = format!("--out: {} already contains files", shown(directory));
-            return Err(Usage(format!("{what}: remove them, or name another directory")));
+        if named.is_none() {
+            return OutputDirectory::of(numbered(&location).map_err(fail)?, Origin::Numbered);
+        }
+        let origin = if location.exists() { Origin::Found } else { Origin::Named };
+        fs::create_dir_all(&location).map_err(fail)?;
+        let output = OutputDirectory::of(location.clone(), origin)?;
+        if fs::read_dir(&location).map_err(fail)?.next().is_some() {
+            return Err(Usage(format!(
+                "--out: {} already contains files: remove them, or name another directory",
+                shown(&location)
+            )));
         }
         Ok(output)
     }
@@ -100,17 +117,15 @@ impl OutputDirectory {
 
     /// Locks the directory; fails if another command holds it.
     fn of(directory: PathBuf, origin: Origin) -> Result<OutputDirectory, Usage> {
-        let lock = File::open(&directory)
-            .map_err(|error| Usage(format!("{}: {error}", shown(&directory))))?;
-        let lock = match lock.try_lock() {
-            Ok(()) => Some(lock),
-            Err(TryLockError::WouldBlock) => {
-                let what = format!("{} is being written by another command", shown(&directory));
-                return Err(Usage(what));
-            }
-            // A file system without locks.
-            Err(TryLockError::Error(_)) => None,
-        };
+        let lock = File::open(&directory).in_file(&directory)?;
+        // Any other error means that the file system has no locks, so the command goes on without
+        // one.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            return Err(Usage(format!(
+                "{} is being written by another command",
+                shown(&directory)
+            )));
+        }
         Ok(OutputDirectory {
             directory,
             _lock: lock,
@@ -121,15 +136,14 @@ impl OutputDirectory {
         })
     }
 
-    /// Remembers it if a file could not be written here, so that the command can go on.
-    pub fn note<T>(&self, written: io::Result<T>) -> Option<T> {
-        let located = |error| Usage(format!("{}: {error}", shown(&self.directory)));
-        self.note_other(written.map_err(located))
+    /// Remembers the first write error, so that the command can go on and report it at the end.
+    pub fn note<T>(&self, written: Result<T, Usage>) -> Option<T> {
+        written.map_err(|Usage(why)| self.write_error.set(why)).ok()
     }
 
-    /// The same for an error that names its file.
-    pub fn note_other<T>(&self, written: Result<T, Usage>) -> Option<T> {
-        written.map_err(|Usage(why)| self.write_error.set(why)).ok()
+    /// Writes a file that the command can do without. An error is [noted](Self::note).
+    pub fn save(&self, name: &str, contents: impl AsRef<[u8]>) {
+        self.note(self.put(name, contents));
     }
 
     /// The first error that was noted.
@@ -147,7 +161,7 @@ impl OutputDirectory {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn put(&self, name: &str, contents: impl AsRef<[u8]>) -> io::Result<PathBuf> {
+    pub fn put(&self, name: &str, contents: impl AsRef<[u8]>) -> Result<PathBuf, Usage> {
         let path = self.directory.join(name);
         write(&path, contents)?;
         self.link();
@@ -159,7 +173,7 @@ impl OutputDirectory {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> io::Result<PathBuf> {
+    pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> Result<PathBuf, Usage> {
         let path = self.directory.join(name);
         evidence::write_report(&path, record, command)?;
         self.link();
@@ -173,19 +187,16 @@ impl OutputDirectory {
 
     /// Points `latest` here. Best effort: it is a convenience, and symlinks may be unsupported.
     fn link(&self) {
-        let (Some(parent), Some(name)) = (self.directory.parent(), self.directory.file_name())
-        else {
-            return;
-        };
-        let link = parent.join(LATEST);
-        if self.origin != Origin::Numbered || fs::read_link(&link).is_ok_and(|it| it == name) {
-            return;
-        }
-        // Anything but a link is the user's.
-        if link.exists() && !link.is_symlink() {
+        let link = self.directory.with_file_name(LATEST);
+        let name = self.directory.file_name().unwrap_or_default();
+        // If `latest` is not a symlink, the user has created it.
+        if self.origin != Origin::Numbered
+            || fs::read_link(&link).is_ok_and(|target| target == name)
+            || link.exists() && !link.is_symlink()
+        {
             return;
         }
-        let beside = parent.join(format!(".{LATEST}-{}", std::process::id()));
+        let beside = link.with_file_name(format!(".{LATEST}-{}", std::process::id()));
         let linked = symlink(name, &beside).and_then(|()| fs::rename(&beside, &link));
         if linked.is_err() {
             let _ = fs::remove_file(&beside);
@@ -209,38 +220,25 @@ impl OutputDirectory {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn keep(&self, name: &str, record: &RunRecord, summary: &mut RunSummary) -> io::Result<()> {
+    pub fn keep(
+        &self,
+        name: &str,
+        record: &RunRecord,
+        summary: &mut RunSummary,
+    ) -> Result<(), Usage> {
         self.put(&format!("{name}.plan"), &record.plan)?;
-        let alike = (summary.scenario.clone(), summary.failure().to_owned());
-        let (count, fewest) = lock(&self.kept).get(&alike).copied().unwrap_or((0, u64::MAX));
-        if count >= ALIKE && record.operations >= fewest {
+        if !lock(&self.kept).admit(summary, ALIKE) {
             if record.evidence.directory.is_some() {
                 let html_report = self.directory.join(format!("{name}.html"));
                 evidence::write_logs(&evidence::beside(&html_report), record)?;
             }
             return Ok(());
         }
-        lock(&self.kept).insert(alike, (count + 1, record.operations.min(fewest)));
         self.put(&format!("{name}.json"), record.to_json())?;
         let file = format!("{name}.html");
         self.put_run(&file, record, &summary.command)?;
         summary.html_report = Some(file);
         Ok(())
-    }
-
-    /// Writes the scenarios' texts and the index of all runs, and returns the index's path.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be written.
-    pub fn index(
-        &self,
-        runs: &[RunSummary],
-        catalog: &Catalog,
-        sections: &Markup,
-    ) -> io::Result<PathBuf> {
-        self.put(catalog::FILE, catalog.html())?;
-        self.put("index.html", sweep::index("detsim run", runs, catalog, sections))
     }
 }
 
@@ -314,36 +312,24 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
-    write_with(path, |out| out.write_all(contents.as_ref()))
+pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
+    write_atomically(path, contents.as_ref()).in_file(path)
 }
 
-/// Like `write`, for contents that are too large to hold in memory.
-///
-/// # Errors
-///
-/// If the file cannot be written, or the writer fails.
-pub fn write_with(
-    path: &Path,
-    fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
-) -> io::Result<()> {
-    let create = |path: &Path| {
-        let mut out = io::BufWriter::new(File::create(path)?);
-        fill(&mut out).and_then(|()| io::Write::flush(&mut out))
-    };
+fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     // Write through a symlink instead of replacing it.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = fs::metadata(path).ok();
     if before.as_ref().is_some_and(|it| !it.is_file()) {
         // A pipe or a terminal.
-        return create(path);
+        return fs::write(path, contents);
     }
     if let Some(output) = path.parent() {
         fs::create_dir_all(output)?;
     }
     let mut beside = path.as_os_str().to_owned();
     beside.push(format!(".{}.part", std::process::id()));
-    let written = create(beside.as_ref())
+    let written = fs::write(&beside, contents)
         .and_then(|()| match &before {
             Some(before) => fs::set_permissions(&beside, before.permissions()),
             None => Ok(()),

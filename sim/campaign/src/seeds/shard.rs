@@ -49,7 +49,6 @@ impl Shard {
 
     /// Parses a shard; `variable` looks up the scheduler's environment variables.
     fn read(text: &str, variable: impl Fn(&str) -> Option<u64>) -> Result<Shard, String> {
-        let legal = |index: u64, of: u64| (index < of).then_some(Shard { index, of });
         let slurm = || {
             let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
             let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
@@ -74,10 +73,10 @@ impl Shard {
             }
             None => (None, 0),
         };
-        let shard = part.and_then(|index| legal(index, of));
-        shard.ok_or_else(|| {
+        let index = part.filter(|index| *index < of).ok_or_else(|| {
             format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`")
-        })
+        })?;
+        Ok(Shard { index, of })
     }
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_campaign::criteria::Criteria;
+use detsim_campaign::output_directory::write;
 use detsim_campaign::{Conclusion, Context, Usage};
 use detsim_record::Verdict;
 
 use super::{Configure, time_or_zero};
 use crate::console::Console;
-use crate::output;
 
 /// Runs in real time mostly wait, so a core can serve this many. More would only use up memory.
 const THREADS_PER_CORE_MAX: usize = 32;
@@ -149,7 +149,7 @@ impl FormatArgs {
 
     /// Writes the JUnit report, if one is asked for.
     pub fn write_junit(&self, xml: impl FnOnce() -> String) -> Result<(), Usage> {
-        self.junit.as_ref().map_or(Ok(()), |file| output::write(file, xml()))
+        self.junit.as_ref().map_or(Ok(()), |file| write(file, xml()))
     }
 
     /// Writes the JUnit report, and returns the exit code. A job that lacks a report has failed.

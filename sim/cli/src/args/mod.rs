@@ -45,16 +45,11 @@ pub fn share(text: &str) -> Result<u32, Usage> {
 ///
 /// If it is anything else.
 pub fn time(text: &str) -> Result<Duration, Usage> {
-    let mut parts: Vec<String> = Vec::new();
-    for letter in text.chars() {
-        let begins = letter.is_ascii_digit()
-            && parts.last().is_none_or(|it| it.ends_with(|last: char| last.is_ascii_alphabetic()));
-        match parts.last_mut() {
-            Some(part) if !begins => part.push(letter),
-            _ => parts.push(letter.to_string()),
-        }
-    }
-    let read = parts.iter().map(|part| duration(part)).sum::<Option<Duration>>();
+    // A new part begins where a digit follows a unit.
+    let parts = text
+        .as_bytes()
+        .chunk_by(|last, next| !(last.is_ascii_alphabetic() && next.is_ascii_digit()));
+    let read: Option<Duration> = parts.map(|part| duration(str::from_utf8(part).ok()?)).sum();
     let read = read.filter(|time| !time.is_zero());
     read.ok_or_else(|| Usage(format!("expected a time like `10m` or `8m30s`, found `{text}`")))
 }

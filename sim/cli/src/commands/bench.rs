@@ -8,6 +8,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, value_parser};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::FIO_OPTIONS;
+use detsim_campaign::output_directory::write;
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::{Context, Usage, interrupt};
 use detsim_jobs::bench::{
@@ -143,10 +144,10 @@ fn cores(text: &str) -> Result<Cores, &'static str> {
 }
 
 fn zone(text: &str) -> Result<(String, usize), String> {
-    let read = text.split_once('=').and_then(|(name, count)| Some((name, count.parse().ok()?)));
-    let read = read.filter(|(name, count)| !name.is_empty() && (1..=7).contains(count));
-    let (name, count) = read.ok_or_else(|| format!("expected `a=2`, found `{text}`"))?;
-    Ok((name.to_owned(), count))
+    match text.split_once('=').map(|(name, count)| (name, count.parse())) {
+        Some((name, Ok(count @ 1..=7))) if !name.is_empty() => Ok((name.to_owned(), count)),
+        _ => Err(format!("expected a zone with 1 to 7 members, like `a=2`; found `{text}`")),
+    }
 }
 
 fn distance(text: &str) -> Result<(Distance, Duration), Usage> {
@@ -296,10 +297,10 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
         }
         Some(Other::Disk { file: None }) => {
             println!(
-                "# Run this in a directory on etcd's disk, while nothing else uses that disk."
+                "# Run this in a directory on etcd's disk, while nothing else uses that disk.\n\
+                 # It needs 512 MB. Then give detsim the option `--disk disk.json`.\n\
+                 fio {FIO_OPTIONS} > disk.json"
             );
-            println!("# It needs 512 MB. Then give detsim the option `--disk disk.json`.");
-            println!("fio {FIO_OPTIONS} > disk.json");
         }
         Some(Other::Disk { file: Some(file) }) => {
             println!("{}", usual_disks(read_disk(&file)?).expect("it has a latency"));
@@ -363,7 +364,7 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
 /// Prints and writes the figures, and returns the exit code.
 fn print<R>(measured: Measured<R>, format: &FormatArgs, csv: Option<&Path>) -> u8 {
     let Measured { rendered, cases, mut conclusion, .. } = measured;
-    if let Some(Err(Usage(why))) = csv.map(|file| output::write(file, rendered.csv)) {
+    if let Some(Err(why)) = csv.map(|file| write(file, rendered.csv)) {
         conclusion.write_error.get_or_insert(format!("--csv: {why}"));
     }
     print!("{}", if format.json { rendered.json } else { rendered.text });

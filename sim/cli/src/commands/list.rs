@@ -1,7 +1,6 @@
 //! Three commands that run nothing: `detsim list` lists scenarios and the words of the language,
 //! `detsim show` prints a scenario, and `detsim fmt` formats scenario files.
 
-use std::io::Read;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -15,7 +14,7 @@ use detsim_campaign::library::{Library, Loaded, canonical};
 use detsim_campaign::output_directory::write;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
-use detsim_campaign::{Context, USAGE, Usage};
+use detsim_campaign::{About, Context, USAGE, Usage};
 use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 
@@ -92,95 +91,116 @@ pub enum ListTopic {
 /// Lists scenarios, or the vocabulary of the scenario language.
 pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
     let registry = context.registry;
-    let is_json = command.json;
+    let vocabulary = registry.vocabulary();
     match command.what {
         ListTopic::Scenarios => list_scenarios(context.library().select(&[])?, command)?,
         ListTopic::Profiles => {
             list_scenarios(Library::embedded(registry).group("profiles")?, command)?
         }
         ListTopic::Statements => {
-            let rows = examples().map(|it| (it.keyword(), it.text.to_owned(), it.meaning));
-            list_examples(rows, is_json);
+            examples().for_each(|example| {
+                command.example(example.keyword(), example.text, example.meaning)
+            });
         }
-        ListTopic::Grammar => println!("{:#}", textmate_grammar(registry.vocabulary())),
-        ListTopic::Workloads => list_entries(registry.vocabulary().workloads, is_json),
-        ListTopic::Nemeses => list_entries(registry.vocabulary().nemeses, is_json),
+        ListTopic::Grammar => println!("{:#}", textmate_grammar(vocabulary)),
+        ListTopic::Workloads => command.entries(vocabulary.workloads),
+        ListTopic::Nemeses => command.entries(vocabulary.nemeses),
         ListTopic::Options => {
-            let is_listed = |option: &&Parameter| command.all || !INTERNAL.contains(&option.name);
-            list_parameters("", registry.vocabulary().options.iter().filter(is_listed), is_json);
+            for option in vocabulary.options {
+                if command.all || !INTERNAL.contains(&option.name) {
+                    command.print(parameter_json(option), parameter_text(option));
+                }
+            }
         }
         ListTopic::Flags => {
-            let example = |name: &str, value: &str| format!("{name}={value}");
-            let meaning = |name, it| format!("{it}; {}", check_of(name).expect("all have one"));
-            let meanings = FLAGS.map(|(name, _, it)| meaning(name, it));
-            let rows = FLAGS.iter().zip(&meanings);
-            list_examples(
-                rows.map(|(it, meaning)| (it.0, example(it.0, it.1), &**meaning)),
-                is_json,
-            );
+            for (name, value, meaning) in FLAGS {
+                let check = check_of(name).expect("every flag has a check");
+                command.example(name, &format!("{name}={value}"), &format!("{meaning}; {check}"));
+            }
         }
         ListTopic::Checkers => {
             for checker in Checker::ALL {
                 let rules: Vec<&str> = checker.rules().map(Rule::name).collect();
-                list_checker(checker.name(), checker.description(), &rules, is_json);
+                command.checker(checker.name(), checker.description(), &rules);
             }
             for name in registry.checkers() {
-                list_checker(name, "registered by this program", &[], is_json);
+                command.checker(name, "registered by this program", &[]);
             }
         }
-        ListTopic::Rules => Rule::all().for_each(|rule| list_rule(rule, is_json)),
+        ListTopic::Rules => Rule::all().for_each(|rule| command.rule(rule)),
         ListTopic::Exemptions => {
-            Exemption::ALL.iter().for_each(|exemption| list_exemption(*exemption, is_json))
+            Exemption::ALL.iter().for_each(|exemption| command.exemption(*exemption))
         }
     }
     Ok(0)
 }
 
-fn list_checker(name: &str, meaning: &str, rules: &[&str], is_json: bool) {
-    if is_json {
-        return println!("{}", json!({"name": name, "meaning": meaning, "rules": rules}));
+impl List {
+    /// Prints one item in the format that the user has asked for.
+    fn print(&self, json: serde_json::Value, text: String) {
+        println!("{}", if self.json { json.to_string() } else { text });
     }
-    println!("{name:16} {meaning}");
-    if !rules.is_empty() {
-        println!("{:16} rules: {}", "", rules.join(", "));
-    }
-}
 
-fn list_rule(rule: Rule, is_json: bool) {
-    let entry = rule.entry();
-    let severity = Verdict::from(entry.severity).name();
-    let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
-    let names =
-        Vec::from_iter(entry.checkers.iter().map(|checker| format!("{checker}/{}", entry.name)));
-    if is_json {
-        let line = json!({
-            "name": names[0], "other_names": names[1..], "severity": severity,
-            "meaning": entry.summary, "source": entry.source.to_string(), "exemptions": exemptions,
+    fn checker(&self, name: &str, meaning: &str, rules: &[&str]) {
+        let mut text = format!("{name:16} {meaning}");
+        if !rules.is_empty() {
+            text += &format!("\n{:16} rules: {}", "", rules.join(", "));
+        }
+        self.print(json!({"name": name, "meaning": meaning, "rules": rules}), text);
+    }
+
+    fn rule(&self, rule: Rule) {
+        let entry = rule.entry();
+        let severity = Verdict::from(entry.severity).name();
+        let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
+        let names = Vec::from_iter(
+            entry.checkers.iter().map(|checker| format!("{checker}/{}", entry.name)),
+        );
+        let mut text =
+            format!("{} ({severity}; {})\n  {}", names.join(", "), entry.source, entry.summary);
+        if !exemptions.is_empty() {
+            text += &format!("\n  Exemptions: {}.", exemptions.join(", "));
+        }
+        let json = json!({
+                "name": names[0], "other_names": names[1..], "severity": severity,
+                "meaning": entry.summary, "source": entry.source.to_string(), "exemptions": exemptions,
         });
-        return println!("{line}");
+        self.print(json, text);
     }
-    println!("{} ({severity}; {})\n  {}", names.join(", "), entry.source, entry.summary);
-    if !exemptions.is_empty() {
-        println!("  Exemptions: {}.", exemptions.join(", "));
-    }
-}
 
-fn list_exemption(exemption: Exemption, is_json: bool) {
-    let Definition { name, cause, scope, end } = exemption.definition();
-    let rules: Vec<&str> = exemption.rules().map(Rule::name).collect();
-    if is_json {
-        let line =
-            json!({"name": name, "rules": rules, "cause": cause, "scope": scope, "end": end});
-        return println!("{line}");
+    fn exemption(&self, exemption: Exemption) {
+        let Definition { name, cause, scope, end } = exemption.definition();
+        let rules: Vec<&str> = exemption.rules().map(Rule::name).collect();
+        self.print(
+            json!({"name": name, "rules": rules, "cause": cause, "scope": scope, "end": end}),
+            format!(
+                "{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {}",
+                rules.join(", ")
+            ),
+        );
     }
-    let rules = rules.join(", ");
-    println!("{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {rules}");
+
+    fn example(&self, name: &str, example: &str, meaning: &str) {
+        let json = json!({"name": name, "example": example, "meaning": meaning});
+        self.print(json, format!("{example:44} {meaning}"));
+    }
+
+    /// Prints workloads or nemeses with their parameters.
+    fn entries(&self, entries: &[Entry]) {
+        for Entry { name, meaning, parameters, .. } in entries {
+            let mut text = format!("{name:12} {meaning}");
+            text.extend(
+                parameters.iter().map(|parameter| format!("\n  {}", parameter_text(parameter))),
+            );
+            let parameters = Vec::from_iter(parameters.iter().map(parameter_json));
+            self.print(json!({"name": name, "meaning": meaning, "parameters": parameters}), text);
+        }
+    }
 }
 
 /// Lists all scenarios, or those that a world can run.
 fn list_scenarios(mut all: Vec<Loaded>, command: &List) -> Result<(), Usage> {
-    let only = command.world.as_deref().map(WorldKind::named).transpose();
-    let only = only.map_err(|what| Usage(format!("--world: {what}")))?;
+    let only = command.world.as_deref().map(WorldKind::named).transpose().about("--world")?;
     let is_left_out = |scenario: &mut Loaded| {
         let is_own_test = OWN_TESTS.iter().any(|group| scenario.name.starts_with(group));
         is_own_test && !command.all && scenario.is_shipped()
@@ -194,12 +214,8 @@ fn list_scenarios(mut all: Vec<Loaded>, command: &List) -> Result<(), Usage> {
             continue;
         }
         let story = scenario.description();
-        let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
-        if command.json {
-            println!("{line}");
-        } else {
-            println!("{:32} {story}", scenario.name);
-        }
+        let json = json!({"name": scenario.name, "story": story, "worlds": worlds});
+        command.print(json, format!("{:32} {story}", scenario.name));
     }
     if left_out > 0 {
         eprintln!(
@@ -215,53 +231,10 @@ pub fn show(context: &Context, named: &str) -> Result<u8, Usage> {
     Ok(0)
 }
 
-/// Names with an example and what it means.
-fn list_examples<'a>(rows: impl Iterator<Item = (&'a str, String, &'a str)>, is_json: bool) {
-    for (name, example, meaning) in rows {
-        if is_json {
-            println!("{}", json!({"name": name, "example": example, "meaning": meaning}));
-        } else {
-            println!("{example:44} {meaning}");
-        }
-    }
-}
-
-fn list_entries(entries: &[Entry], is_json: bool) {
-    for entry in entries {
-        match is_json {
-            true => {
-                let parameters: Vec<_> = entry.parameters.iter().map(parameter_json).collect();
-                let line = json!({
-                    "name": entry.name, "meaning": entry.meaning, "parameters": parameters
-                });
-                println!("{line}");
-            }
-            false => {
-                println!("{:12} {}", entry.name, entry.meaning);
-                list_parameters("  ", entry.parameters, false);
-            }
-        }
-    }
-}
-
-fn list_parameters<'a>(
-    indent: &str,
-    parameters: impl IntoIterator<Item = &'a Parameter>,
-    is_json: bool,
-) {
-    for parameter in parameters {
-        match is_json {
-            true => println!("{}", parameter_json(parameter)),
-            false => {
-                let kind = match parameter.kind {
-                    ValueType::Words(words) => format!(" ({})", words.join(", ")),
-                    _ => String::new(),
-                };
-                let name = parameter.name;
-                let default = parameter.default;
-                println!("{indent}{name}={default}: {}{kind}", parameter.meaning);
-            }
-        }
+fn parameter_text(Parameter { name, default, meaning, kind, .. }: &Parameter) -> String {
+    match kind {
+        ValueType::Words(words) => format!("{name}={default}: {meaning} ({})", words.join(", ")),
+        _ => format!("{name}={default}: {meaning}"),
     }
 }
 
@@ -278,45 +251,40 @@ fn parameter_json(parameter: &Parameter) -> serde_json::Value {
 pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {
-        let mut text = String::new();
-        std::io::stdin()
-            .read_to_string(&mut text)
-            .map_err(|error| Usage(format!("standard input: {error}")))?;
+        let text = std::io::read_to_string(std::io::stdin()).about("standard input")?;
         print!("{}", canonical("-", &text, context.registry)?);
         return Ok(0);
     }
-    let expand = |path: &PathBuf| match path.is_dir() {
-        true => Library::in_directory(path, context.registry).files(),
-        false => vec![path.clone()],
+    let expand = |path: &PathBuf| {
+        if path.is_dir() {
+            Library::in_directory(path, context.registry).files()
+        } else {
+            vec![path.clone()]
+        }
     };
     let files = match files {
         [] => context.library().files(),
         some => some.iter().flat_map(expand).collect(),
     };
-    let mut changed = 0;
+    let mut has_changes = false;
     let mut errors = Vec::new();
     for file in &files {
         let name = shown(file);
-        let fail = |error: std::io::Error| Usage(format!("{name}: {error}"));
-        let text = std::fs::read_to_string(file).map_err(fail)?;
-        let formatted = match canonical(&name, &text, context.registry) {
-            Ok(formatted) => formatted,
-            Err(Usage(what)) => {
-                errors.push(what);
-                continue;
+        let text = std::fs::read_to_string(file).in_file(file)?;
+        match canonical(&name, &text, context.registry) {
+            Err(Usage(what)) => errors.push(what),
+            Ok(formatted) if formatted == text => {}
+            Ok(formatted) => {
+                has_changes = true;
+                println!("{name}");
+                if !command.check {
+                    write(file, formatted)?;
+                }
             }
-        };
-        if formatted == text {
-            continue;
-        }
-        changed += 1;
-        println!("{name}");
-        if !command.check {
-            write(file, formatted).map_err(fail)?;
         }
     }
     if !errors.is_empty() {
         return Err(Usage(errors.join("\n")));
     }
-    Ok(if command.check && changed > 0 { USAGE } else { 0 })
+    Ok(if command.check && has_changes { USAGE } else { 0 })
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use detsim_campaign::output_directory::OutputDirectory;
+use detsim_campaign::output_directory::{OutputDirectory, write};
 use detsim_campaign::paths::shown;
-use detsim_campaign::{Context, Usage, inside, interrupt};
+use detsim_campaign::{About, Context, Usage, inside, interrupt};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{Time, Verdict};
@@ -177,7 +177,7 @@ fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usag
     let replayed = &replayed?;
     let Replayed { record, trace, command: again, comparison, .. } = replayed;
     if let Some(file) = &command.trace {
-        output::write(file, trace.join("\n") + "\n")?;
+        write(file, trace.join("\n") + "\n")?;
     }
     let summary = || RunSummary { command: again.clone(), ..RunSummary::of(record) };
     format.write_junit(|| output::junit(&[summary()], &[]))?;
@@ -203,11 +203,11 @@ fn look(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usa
     let job = &replayed.named.job()?;
     let choice = &replayed.named.choice;
     let at = match moment {
-        Moment::At(time) => Some(time),
-        Moment::Finding => inside::time_of_finding(&replayed.record),
+        Moment::At(time) => time,
+        Moment::Finding => inside::time_of_finding(&replayed.record)
+            .ok_or("the run has no finding; name a time instead, such as `2.5s`")
+            .about("--stop-at")?,
     };
-    let at =
-        at.ok_or_else(|| Usage("--stop-at: the run has no finding; name a time".to_owned()))?;
     if let Some(host) = &command.gdb {
         return inside::debug(job, choice, at, host);
     }
@@ -215,7 +215,7 @@ fn look(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usa
     let directory = OutputDirectory::open(None, "replay")?;
     for host in &hosts {
         let path = shown(&directory.path().join(&host.stem));
-        host.save(&directory).map_err(|error| Usage(format!("{path}: {error}")))?;
+        host.save(&directory)?;
         println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
         println!("  disk: {}", if host.files.is_empty() { "empty" } else { &path });
         let stacks = host.goroutines();

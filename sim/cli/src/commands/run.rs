@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_campaign::output_directory::write;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::{Conclusion, Context, Usage, interrupt};
@@ -103,7 +104,7 @@ fn execute(context: &Context, how: &RunArgs, options: &Options) -> Result<u8, Us
     let format = how.job.format();
     if let Some(file) = &how.trace {
         let (record, trace) = run::trace(context, options)?;
-        output::write(file, trace.join("\n") + "\n")?;
+        write(file, trace.join("\n") + "\n")?;
         return Ok(record.verdict.exit_code());
     }
     if how.check_determinism {
@@ -124,17 +125,21 @@ fn execute(context: &Context, how: &RunArgs, options: &Options) -> Result<u8, Us
 fn print(done: &Runs, how: &RunArgs) {
     let runs = &done.runs;
     let colours = how.look.colours();
-    let rows = match how.verbose {
-        true => summary::table(runs, colours),
-        false => summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours),
+    let rows = if how.verbose {
+        summary::table(runs, colours)
+    } else {
+        summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours)
     };
     print!("{rows}{}", done.requested.summary(&done.requests()));
     if let Some(line) = skipped(runs).filter(|_| done.is_long() && !how.verbose) {
         println!("{line}");
     }
     if done.planted > 0 {
-        let what = format!("{} scenarios with planted defects were not run", done.planted);
-        println!("{what}; to run them, use `{}`", planted::COMMAND);
+        println!(
+            "{} scenarios with planted bugs were not run; to run them, use `{}`",
+            done.planted,
+            planted::COMMAND
+        );
     }
     let counts = BTreeSet::from_iter(done.counts().into_values());
     if interrupt::is_requested() {

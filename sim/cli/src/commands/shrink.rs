@@ -7,6 +7,7 @@ use clap::Args;
 use detsim::language::value::show_duration;
 use detsim_campaign::paths::shown;
 use detsim_campaign::{Context, Usage, interrupt};
+use detsim_jobs::replay::Source;
 use detsim_jobs::shrink::{self, Options};
 
 use crate::args::{CriteriaArgs, WorkerArgs, WorldArgs, configured, time};
@@ -49,8 +50,9 @@ pub struct Shrink {
 
 pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.workers, &command.criteria])?;
-    let Shrink { run, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
-    let shrunk = shrink::shrink(context, &Options { run, seed, is_trusted, budget, pin, file })?;
+    let Shrink { run: name, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
+    let source = Source { name, seed, is_trusted };
+    let shrunk = shrink::shrink(context, &Options { source, budget, pin, file })?;
     let command = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
     println!("{}", shrunk.text);
     if shrunk.is_unfinished && !interrupt::is_requested() {

@@ -318,11 +318,12 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
         return code;
     }
     print!("{}", summary::short_table(runs, look.colours()));
-    let failures = summary::failures(runs, &shown(&conclusion.directory));
+    let directory = shown(&conclusion.directory);
+    let failures = summary::failures(runs, &directory);
     if !failures.is_empty() {
         println!("\n{failures}");
     }
-    let warnings = summary::failures(&results.warned, &shown(&conclusion.directory));
+    let warnings = summary::failures(&results.warned, &directory);
     if !warnings.is_empty() {
         println!("\n{}\n{warnings}", summary::WARNINGS);
     }

@@ -1,7 +1,5 @@
 //! What `detsim` without a command runs and prints: four accidents, on one screen.
 
-use std::fmt::Write;
-
 use detsim_campaign::paths::shown;
 use detsim_jobs::run::{Demonstration, Runs};
 use detsim_record::Verdict;
@@ -56,18 +54,16 @@ pub fn screen(program: &str, done: &Runs) -> Option<String> {
             }
             None => "  passed: no checker found a violation\n".to_owned(),
         };
-        let _ = writeln!(
-            text,
-            "\n{}{verdict}  {directory}/{}",
-            wrap("", story),
-            run.html_report.as_ref()?
-        );
+        text +=
+            &format!("\n{}{verdict}  {directory}/{}\n", wrap("", story), run.html_report.as_ref()?);
     }
     let (name, _) = ACCIDENTS[0];
-    let _ = writeln!(text, "\nRead a scenario:    {program} show {name}");
-    let _ = writeln!(text, "Run all scenarios:  {program} run");
-    let _ = writeln!(text, "List the commands:  {program} --help");
-    Some(text)
+    Some(format!(
+        "{text}\n\
+         Read a scenario:    {program} show {name}\n\
+         Run all scenarios:  {program} run\n\
+         List the commands:  {program} --help\n"
+    ))
 }
 
 /// Breaks prose into indented lines that fit the terminal.

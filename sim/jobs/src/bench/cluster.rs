@@ -192,8 +192,9 @@ fn distances(
         let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
         let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
         let Some((one, other)) = best.filter(|(one, other)| one != other) else {
-            let hint = "for the time within a zone, write `local=`";
-            return Err(Usage(format!("--rtt: `{pair}` is no pair of zones like `a-b`; {hint}")));
+            return Err(Usage(format!(
+                "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, write `local=`"
+            )));
         };
         let side =
             |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));

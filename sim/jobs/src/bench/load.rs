@@ -92,8 +92,9 @@ impl Load {
     pub fn read(words: &[String]) -> Result<Load, Usage> {
         let (name, settings) = settings::read("--load", words, &SETTINGS)?;
         if let Some(name) = name.filter(|_| settings.has("clients")) {
-            let why = "`clients=` is a closed loop, which has no rate";
-            return Err(Usage(format!("--load: {why}; leave out `{name}`")));
+            return Err(Usage(format!(
+                "--load: `clients=` runs a closed loop, which has no rate; leave out `{name}`"
+            )));
         }
         let name = name.unwrap_or("200/s");
         let named = NAMED.iter().find(|(known, ..)| *known == name);
@@ -132,10 +133,11 @@ impl Load {
     /// The cluster that the options describe, or a running one if that has `endpoints`.
     pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
         if endpoints > 0 && (*options != ClusterOptions::default() || self.megabytes.is_some()) {
-            let why = "a running cluster has its own zones, disks, flags and data";
-            return Err(Usage(format!(
-                "--endpoints: {why}; give only a rate, a ramp or `check-perf-*`"
-            )));
+            return Err(Usage(
+                "--endpoints: a running cluster has its own zones, disks, flags and data; \
+                give only a rate, a ramp or `check-perf-*`"
+                    .to_owned(),
+            ));
         }
         let mut options = options.clone();
         options.zones.extend((endpoints > 0).then(|| ("a".to_owned(), endpoints)));
@@ -149,9 +151,7 @@ impl Load {
             )));
         }
         if via == "follower" && (cluster.size() == 1 || cluster.is_unequal) {
-            let why =
-                "`via=follower` needs followers that are all alike: name a member, such as n1";
-            return Err(Usage(format!("--load: {why}")));
+            return Err(Usage("--load: `via=follower` needs followers that are all alike: name a member, such as n1".to_owned()));
         }
         Ok(cluster)
     }
@@ -160,7 +160,7 @@ impl Load {
     pub fn options(&self) -> impl Iterator<Item = String> {
         let connections = self.settings.number("connections");
         // The clients of etcd's `benchmark` do not give up.
-        let patience = self.settings.has("clients").then(|| "option client-timeout=1m".to_owned());
+        let patience = self.is_closed_loop().then(|| "option client-timeout=1m".to_owned());
         connections.map(|count| format!("option connections={count}")).into_iter().chain(patience)
     }
 
@@ -171,9 +171,10 @@ impl Load {
             None => format!("workload kv rate={}", self.rate),
         };
         // Every put of `etcdctl check perf` has a new key.
-        let defaults = match self.is_check_perf {
-            true => ["0%", "1000000000", "256", "1KB"],
-            false => ["50%", "1000", "16", "256"],
+        let defaults = if self.is_check_perf {
+            ["0%", "1000000000", "256", "1KB"]
+        } else {
+            ["50%", "1000", "16", "256"]
         };
         for (name, default) in ["reads", "keys", "key-size", "size"].into_iter().zip(defaults) {
             let value = self.settings.get(name).map_or(default.to_owned(), Value::to_string);

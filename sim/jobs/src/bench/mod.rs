@@ -64,9 +64,8 @@ fn conclude<R>(
     rendered: Rendered,
     cases: Vec<RunSummary>,
 ) -> Measured<R> {
-    let directory = &campaign.directory;
-    directory.note(directory.put("index.html", html_report));
-    directory.note(directory.put("figures.json", &rendered.json));
+    campaign.directory.save("index.html", html_report);
+    campaign.directory.save("figures.json", &rendered.json);
     let worst = cases.iter().map(|case| case.verdict).max();
     let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));
     Measured { report, rendered, cases, conclusion }
@@ -102,30 +101,34 @@ fn open<'a>(
 /// A subject without runs, which says whose figures it will have and what they are good for.
 fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     let servers = choice.environment().map_or(&[][..], |it| &it.servers);
-    let name = |server: &detsim_record::ServerBinary| match server.version.starts_with(&server.name)
-    {
-        true => server.version.clone(),
-        false => format!("{} {}", server.name, server.version),
+    let name = |server: &detsim_record::ServerBinary| {
+        if server.version.starts_with(&server.name) {
+            server.version.clone()
+        } else {
+            format!("{} {}", server.name, server.version)
+        }
     };
     let names: Vec<String> = servers.iter().map(name).collect();
     let server = if names.is_empty() { "detcd".to_owned() } else { names.join(" and ") };
-    let notes = [
-        (
-            servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd"),
+    let mut notes = Vec::new();
+    if servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd") {
+        notes.push(
             "These figures are detcd's, and do not predict how etcd behaves on a disk. To measure \
-             etcd, add `--server etcd=3.7`.",
-        ),
-        (
-            !choice.kind().has(Capability::Cores) && choice.is_deterministic(),
-            "Computing takes no time in this world, so processors never saturate.",
-        ),
-    ];
+         etcd, add `--server etcd=3.7`."
+                .to_owned(),
+        );
+    }
+    if !choice.kind().has(Capability::Cores) && choice.is_deterministic() {
+        notes.push(
+            "Computing takes no time in this world, so processors never saturate.".to_owned(),
+        );
+    }
     Subject {
         scenario: scenario.to_owned(),
         variant: variant.to_owned(),
         server,
         world: choice.kind().name.to_owned(),
-        notes: notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect(),
+        notes,
         ..Subject::default()
     }
 }

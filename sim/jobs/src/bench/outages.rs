@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use detsim::language::ast::{Action, StartAction, Statement, Target};
 use detsim::language::value::show_duration;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
@@ -78,39 +77,31 @@ impl<'a> Plan<'a> {
 
     /// The faults with their scripts. With several zones each one fails, even a zone that holds the
     /// majority: a permanent outage is worth reporting.
-    fn faults(&self) -> Vec<(Fault, Vec<Statement>)> {
-        let all = self.cluster.size();
+    fn faults(&self) -> Vec<(Fault, String)> {
         let zones = &self.cluster.zones;
-        // Settings are ranked by the first.
-        let of_members = [
-            ("the leader is killed", Action::Kill(vec![Target::Leader])),
-            ("the leader's host loses power", Action::PowerLoss(vec![Target::Leader])),
-            ("the leader is restarted", Action::Restart(StartAction::plain(vec![Target::Leader]))),
-            ("a follower is killed", Action::Kill(vec![Target::Follower])),
-        ];
-        let fault = |description, kind| Fault { description, kind };
+        // A cluster of fewer than three members survives only a restart.
+        let survives_loss = self.cluster.size() > 2;
         let mut faults = Vec::new();
-        for (what, action) in of_members {
-            // A cluster of fewer than three members survives only a restart.
-            if all > 2 || matches!(action, Action::Restart(_)) {
-                faults.push((fault(what.into(), FaultKind::Member), vec![Statement::Do(action)]));
-            }
+        let mut add = |kind, description: &str, script: &str| {
+            faults.push((Fault { description: description.to_owned(), kind }, script.to_owned()));
+        };
+        // The report ranks the settings by the outage after the first fault.
+        if survives_loss {
+            add(FaultKind::Member, "the leader is killed", "kill leader");
+            add(FaultKind::Member, "the leader's host loses power", "power-loss leader");
+        }
+        add(FaultKind::Member, "the leader is restarted", "restart leader");
+        if survives_loss {
+            add(FaultKind::Member, "a follower is killed", "kill follower");
         }
         for (zone, names) in zones.iter().filter(|_| zones.len() > 1) {
-            let hosts = names.iter().cloned().map(Target::Name).collect();
-            let script = vec![Statement::Do(Action::PowerLoss(hosts))];
-            faults.push((fault(format!("zone {zone} loses power"), FaultKind::Zone), script));
+            let script = format!("power-loss {}", names.join(" "));
+            add(FaultKind::Zone, &format!("zone {zone} loses power"), &script);
         }
-        if all > 2 {
-            let absence = self.options.absence.unwrap_or(Duration::from_secs(30));
-            let away = show_duration(absence);
-            let description = format!("a follower that was down for {away}");
-            let script = vec![
-                Statement::Do(Action::Kill(vec![Target::Follower])),
-                Statement::Run(absence),
-                Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))),
-            ];
-            faults.push((fault(description, FaultKind::Absence), script));
+        if survives_loss {
+            let away = show_duration(self.options.absence.unwrap_or(Duration::from_secs(30)));
+            let script = format!("kill follower\nrun {away}\nstart all");
+            add(FaultKind::Absence, &format!("a follower that was down for {away}"), &script);
         }
         faults
     }
@@ -122,25 +113,24 @@ impl<'a> Plan<'a> {
         let mut settings = Vec::new();
         for election in election_timeouts.iter().copied().chain(default) {
             let usual = [(election / 10).max(Duration::from_millis(1))];
-            let heartbeats = match heartbeat_intervals.is_empty() {
-                true => &usual[..],
-                false => heartbeat_intervals,
-            };
+            let heartbeats =
+                if heartbeat_intervals.is_empty() { &usual[..] } else { heartbeat_intervals };
             let legal = heartbeats.iter().copied().filter(|it| election >= *it * 5);
             settings.extend(legal.map(|heartbeat| Setting { election, heartbeat }));
         }
-        match settings.is_empty() {
-            true => Err(Usage(
+        if settings.is_empty() {
+            Err(Usage(
                 "--election-timeout: etcd requires at least five times --heartbeat-interval"
                     .to_owned(),
-            )),
-            false => Ok(settings),
+            ))
+        } else {
+            Ok(settings)
         }
     }
 
     /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat
     /// interval.
-    fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> Result<Loaded, Usage> {
+    fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
         let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
@@ -154,8 +144,7 @@ impl<'a> Plan<'a> {
         lines.push("warm-up 2s".to_owned());
         let mut after = FAULT_FREE;
         if !fault.is_empty() {
-            lines.push(format!("wait {}", show_duration(offset)));
-            lines.extend(fault.iter().map(Statement::to_string));
+            lines.push(format!("wait {}\n{fault}", show_duration(offset)));
             after = election * 6 + Duration::from_secs(2);
         }
         lines.push(format!("run {}\nsettle", show_duration(after)));
@@ -169,7 +158,7 @@ struct Experiment<'a> {
     choice: Choice,
     campaign: Campaign,
     /// For each of the report's faults.
-    scripts: Vec<Vec<Statement>>,
+    scripts: Vec<String>,
     report: Report,
     summaries: Vec<RunSummary>,
 }
@@ -186,7 +175,7 @@ impl Experiment<'_> {
                 .wrapping_mul(scripts.len() as u64 + 1)
                 .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
             let scenario =
-                plan.scenario(settings[setting], fault.map_or(&[], |it| &scripts[it]), seed);
+                plan.scenario(settings[setting], fault.map_or("", |fault| &scripts[fault]), seed);
             let scenario = scenario.and_then(|it| variant::with_usual_disk(&it, choice));
             let scenario = scenario.expect("a seed changes only a duration");
             let record = run_in(choice, &scenario, seed);
@@ -258,7 +247,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
     let subjects =
         Vec::from_iter(settings.iter().map(|it| subject("size", &it.describe(), &choice)));
-    let given = plan.scenario(settings[0], &[], 0)?.script;
+    let given = plan.scenario(settings[0], "", 0)?.script;
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };

@@ -8,8 +8,7 @@ use detsim::capability::Capability;
 use detsim::measure::benchmark::{Run, Subject};
 use detsim::run::measure::measurement;
 use detsim_campaign::job::run_in;
-use detsim_campaign::paths::shown;
-use detsim_campaign::{Context, Usage};
+use detsim_campaign::{About, Context, Usage};
 use detsim_record::words::and;
 
 use super::cluster::ClusterOptions;
@@ -55,7 +54,7 @@ pub(super) struct Fit {
 impl Fit {
     /// Reads the real run, and simulates a second of it with a few speeds.
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
-        let real = read(file).map_err(|why| Usage(format!("--cores: {}: {why}", shown(file))))?;
+        let real = read(file).in_file(file).about("--cores")?;
         if !Load::read(&setup.load)?.is_closed_loop() {
             return Err(Usage(NEEDS.to_owned()));
         }

@@ -1,10 +1,10 @@
 //! Evaluates etcd's alerts with Prometheus' own `promtool`, where that is installed.
 
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::{env, fs, process};
+use std::{env, fs};
 
 use detsim::measure::alerts::{self, Fired, Series};
+use detsim_process::Scratch;
 
 /// The alerts that fire, and whether `promtool` has said so, and not detsim's own evaluation.
 pub(super) fn fired(series: &Series) -> (Vec<Fired>, bool) {
@@ -12,19 +12,16 @@ pub(super) fn fired(series: &Series) -> (Vec<Fired>, bool) {
 }
 
 fn by_promtool(series: &Series) -> Option<Vec<Fired>> {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
     let paths = env::var_os("PATH")?;
     let program = env::split_paths(&paths).map(|it| it.join("promtool")).find(|it| it.is_file())?;
-    let name = format!("detsim-alerts-{}-{}", process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let directory = env::temp_dir().join(name);
-    fs::create_dir(&directory).ok()?;
-    let ran = fs::write(directory.join(alerts::RULES_FILE), alerts::promtool_rules())
-        .and_then(|()| fs::write(directory.join("test.yml"), alerts::promtool_test(series)))
-        .and_then(|()| {
-            let mut command = Command::new(program);
-            command.args(["test", "rules", "test.yml"]).current_dir(&directory).output()
-        });
-    let _ = fs::remove_dir_all(&directory);
-    let printed = ran.map(|it| [it.stdout, it.stderr].concat()).ok()?;
+    let directory = Scratch::create().ok()?;
+    fs::write(directory.join(alerts::RULES_FILE), alerts::promtool_rules()).ok()?;
+    fs::write(directory.join("test.yml"), alerts::promtool_test(series)).ok()?;
+    let output = Command::new(program)
+        .args(["test", "rules", "test.yml"])
+        .current_dir(&directory)
+        .output()
+        .ok()?;
+    let printed = [output.stdout, output.stderr].concat();
     alerts::read_promtool(series, &String::from_utf8_lossy(&printed))
 }

@@ -32,10 +32,6 @@ pub(super) struct Ramp {
     time: Duration,
 }
 
-fn line(statement: Statement) -> Line {
-    Line { statement: Some(statement), ..Line::default() }
-}
-
 impl Ramp {
     /// `None` if the scenario has no ramp, or only in a `repeat`.
     pub fn of(scenario: &Loaded) -> Option<Ramp> {
@@ -85,14 +81,14 @@ impl Ramp {
         let started = statements
             .skip_while(|statement| !matches!(statement, Statement::Do(Action::Start(_))));
         if started.skip(1).any(|statement| matches!(statement, Statement::Do(_))) {
-            script.lines.push(line(Statement::Wait(RECOVERY)));
+            script.lines.push(Statement::Wait(RECOVERY).into());
         }
         let mut workload = self.workload.clone();
         workload.settings.0.retain(|(name, _)| name != "rate");
         workload.settings.0.push(("rate".to_owned(), Value::Rate(rate)));
         script.lines.extend(
             [Statement::Workload(workload), Statement::WarmUp(self.warm_up), Statement::Run(time)]
-                .map(line),
+                .map(Line::from),
         );
         script
     }

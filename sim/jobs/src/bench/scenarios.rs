@@ -16,7 +16,7 @@ use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Series, Usage};
+use detsim_campaign::{About, Campaign, Context, Series, Usage};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::{Comparison, Report};
@@ -168,7 +168,7 @@ fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
 /// For each subject, its counterpart in a stored baseline.
 fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
-    let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    let text = std::fs::read_to_string(file).in_file(file).about("--baseline")?;
     if text.is_empty() {
         let why = "it is empty. A shell empties the file after `>` before detsim can read it, so \
                    send the new figures to another file";
@@ -239,7 +239,7 @@ fn save(
     record: &RunRecord,
     summary: &mut RunSummary,
     is_shown: bool,
-) -> std::io::Result<Option<String>> {
+) -> Result<Option<String>, Usage> {
     if record.operations > REPORT_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
         return Ok(None);
     }
@@ -255,8 +255,7 @@ fn save(
 fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
     let file = directory.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
-    let path =
-        directory.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
+    let path = directory.put(&file, scenario.text())?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }
 
@@ -331,7 +330,7 @@ fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
     let each = simulated.map(|case| {
         cost::seconds(&case.scenario().script, case.choice.kind().has(Capability::Cores))
     });
-    let count = seeds.last.map_or(0, |last| last - seeds.first) as f64 + 1.0;
+    let count = seeds.count().unwrap_or(1) as f64;
     cost::warning(count * each.sum::<f64>())
 }
 

@@ -1,6 +1,7 @@
 //! Measures the cost and speed of real servers on one machine. Servers
 //! alternate, so that noise affects them equally. Trust the ratios more than the absolute figures.
 
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use detsim_campaign::demands::Gate;
 use detsim_campaign::progress::Silent;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::named;
-use detsim_campaign::{Campaign, Context, Series, Usage};
+use detsim_campaign::{About, Campaign, Context, Series, Usage};
 use detsim_process::ProcessWorld;
 use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
@@ -157,26 +158,35 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(program: &Path, members: u8, tls: Option<&'static Tls>) -> Result<Cluster, String> {
-        let to_text = |error: detsim::world::WorldError| error.to_string();
-        let mut world = ProcessWorld::new(&[program], &[]).map_err(to_text)?;
-        tls.into_iter().try_for_each(|tls| world.use_tls(tls)).map_err(to_text)?;
+    fn start(
+        program: &Path,
+        members: u8,
+        tls: Option<&'static Tls>,
+    ) -> Result<Cluster, Box<dyn Error>> {
+        let mut world = ProcessWorld::new(&[program], &[])?;
+        tls.into_iter().try_for_each(|tls| world.use_tls(tls))?;
         for number in 1..=members {
-            world.add_member(&MemberName(format!("n{number}"))).map_err(to_text)?;
+            world.add_member(&MemberName(format!("n{number}")))?;
         }
         let indices = MemberIndex::below(usize::from(members));
         let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
         let all = all.collect::<Vec<_>>().join(",");
-        let flags = [("initial-cluster", all), ("quota-backend-bytes", QUOTA_BYTES.to_string())];
-        let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
+        let flags = vec![
+            ("initial-cluster".to_owned(), all),
+            ("quota-backend-bytes".to_owned(), QUOTA_BYTES.to_string()),
+        ];
         let launch = Launch { flags, ..Launch::default() };
         for member in indices.clone() {
-            world.start(member, &launch).map_err(to_text)?;
+            world.start(member, &launch)?;
         }
         let limit = world.now().after(STARTS_WITHIN);
         while indices.clone().any(|member| world.status(member).leader.is_none()) {
             if world.now() > limit {
-                return Err(format!("{}: the cluster has no leader", program.display()));
+                return Err(format!(
+                    "{}: the cluster did not elect a leader in time",
+                    program.display()
+                )
+                .into());
             }
             let soon = world.now().after(Duration::from_millis(50));
             world.advance(soon);
@@ -250,21 +260,20 @@ impl Cluster {
 /// If a server cannot be found, or the load cannot be read.
 pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Report>, Usage> {
     let plan = Plan::of(context, options)?;
-    let mut servers =
-        context.server.iter().map(|given| named(given)).collect::<Result<Vec<_>, _>>()?;
-    let identified = servers.iter().map(|(_, program)| Server::identify(program));
-    let identified = identified.collect::<Result<Vec<_>, _>>();
-    let identified = identified.map_err(|error| Usage(format!("--server: {error}")))?;
-    servers.iter_mut().zip(&identified).for_each(|((name, _), it)| name.clone_from(&it.version));
-    let parts = plan.parts(&identified);
-    for index in 1..servers.len() {
-        let (before, rest) = servers.split_at_mut(index);
-        let (name, _) = &mut rest[0];
-        // Distinguish two builds of the same server by position.
-        if before.iter().any(|(known, _)| known == name) {
-            *name = format!("{name} ({})", index + 1);
+    let mut identified = Vec::new();
+    let mut servers: Vec<(String, PathBuf)> = Vec::new();
+    for (number, given) in (1..).zip(&context.server) {
+        let (_, program) = named(given)?;
+        let server = Server::identify(&program).about("--server")?;
+        let mut name = server.version.clone();
+        // Two builds of the same version are distinguished by their position.
+        if servers.iter().any(|(known, _)| *known == name) {
+            name += &format!(" ({number})");
         }
+        servers.push((name, program));
+        identified.push(server);
     }
+    let parts = plan.parts(&identified);
     // One cluster at a time has the machine, and each load says when it begins.
     let alone = Context { threads: Some(1), monitor: &Silent, ..context.clone() };
     let campaign = Campaign::open(&alone, "bench", Gate::default())?;
@@ -305,7 +314,8 @@ fn in_turn(
     let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
         let (name, program) = &servers[server];
         monitor.note(&format!("members: {members}, round {round} of {seeds}: {name}"));
-        let mut cluster = Cluster::start(program, members, tls)?;
+        let mut cluster =
+            Cluster::start(program, members, tls).map_err(|error| error.to_string())?;
         let mut measured = Vec::new();
         for (index, (name, part)) in parts.iter().enumerate() {
             monitor.note(&format!(

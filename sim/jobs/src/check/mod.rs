@@ -167,9 +167,7 @@ impl Results<'_> {
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
         let name = format!("{}.html", directory.free(report_name(record)));
-        directory
-            .put(&name, run_report::html_with_command(record, again))
-            .map_err(|error| Usage(format!("{}: {error}", shown(&directory.path().join(name)))))
+        directory.put(&name, run_report::html_with_command(record, again))
     }
 }
 

@@ -285,13 +285,13 @@ fn uninterrupted(
 ) -> Result<RunRecord, Usage> {
     let record = run_in(choice, scenario, options.seed);
     if !record.verdict.is_green() {
-        let why = match record.reason.as_str() {
-            "" => record.signature.clone(),
-            reason => reason.to_owned(),
-        };
-        let what =
-            format!("{} with seed {} must pass without a crash", scenario.name, options.seed);
-        return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
+        let why = if record.reason.is_empty() { &record.signature } else { &record.reason };
+        return Err(Usage(format!(
+            "{} with seed {} must pass without a crash: {} {why}",
+            scenario.name,
+            options.seed,
+            record.verdict.name()
+        )));
     }
     Ok(record)
 }
@@ -301,11 +301,9 @@ fn uninterrupted(
 fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
     let heal = Some(Statement::Do(Action::Heal(None)));
     let facts = whole.history.facts();
+    let scenario_end = scenario.script.last_step();
     let lines = &mut scenario.script.lines;
-    let is_step = |line: &Line| {
-        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
-    };
-    if let Some(last) = lines.iter().rposition(is_step)
+    if let Some(last) = scenario_end
         && matches!(lines[last].statement, Some(Statement::Converge { .. }))
         && lines.iter().all(|line| line.statement != heal)
         && facts.faults.lasting.is_empty()

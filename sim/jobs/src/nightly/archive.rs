@@ -58,12 +58,12 @@ impl Archive {
     ///
     /// If it cannot be created, read or locked.
     pub fn open(directory: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
-        let fail = |error: io::Error| fail(directory, &error);
+        let fail = failure_in(directory);
         let lock = lock(directory, monitor).map_err(fail)?;
         let nights = Archive::read(directory)?;
         fs::create_dir_all(directory.join(NIGHTS)).map_err(fail)?;
         if !directory.join(".gitignore").exists() {
-            write(&directory.join(".gitignore"), "*\n").map_err(fail)?;
+            write(&directory.join(".gitignore"), "*\n")?;
         }
         let mut repair = None;
         let database = match open_database(directory) {
@@ -85,7 +85,7 @@ impl Archive {
     ///
     /// If the directory is not an archive of this format, or a night cannot be read.
     pub fn read(directory: &Path) -> Result<Vec<Night>, Usage> {
-        let fail = |error: io::Error| fail(directory, &error);
+        let fail = failure_in(directory);
         require_archive(directory).map_err(fail)?;
         let mut nights = Vec::new();
         let mut unreadable = String::new();
@@ -122,7 +122,8 @@ impl Archive {
         oldest: Option<&Night>,
     ) -> Result<(), Usage> {
         let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
-        let mut written = write(&file_of(&self.directory, night.number), json);
+        write(&file_of(&self.directory, night.number), json)?;
+        let mut written = Ok(());
         runs(&mut |run| {
             if written.is_ok() {
                 written = self.put_run(night.number, run);
@@ -132,7 +133,7 @@ impl Archive {
             oldest.map_or(Ok(()), |oldest| self.remove_runs(oldest))?;
             Ok(self.database.flush().map(drop)?)
         });
-        kept.map_err(|error| fail(&self.directory, &error))
+        kept.map_err(failure_in(&self.directory))
     }
 
     fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
@@ -182,7 +183,7 @@ pub fn find_run(
     if nights.is_empty() {
         return Err(Usage(format!("{} holds no archived night", shown(directory))));
     }
-    let runs = runs_of_seed(directory, seed, monitor).map_err(|error| fail(directory, &error))?;
+    let runs = runs_of_seed(directory, seed, monitor).map_err(failure_in(directory))?;
     let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
     let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
     let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
@@ -311,8 +312,9 @@ fn move_database_aside(directory: &Path) -> io::Result<String> {
     Ok(shown(&aside))
 }
 
-fn fail(directory: &Path, error: &io::Error) -> Usage {
-    Usage(format!("cannot use the archive in {}: {error}", shown(directory)))
+/// Returns a function that turns an I/O error into a message that names the archive.
+fn failure_in(directory: &Path) -> impl Fn(io::Error) -> Usage + Copy {
+    move |error| Usage(format!("cannot use the archive in {}: {error}", shown(directory)))
 }
 
 #[cfg(test)]

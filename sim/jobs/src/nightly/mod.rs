@@ -146,7 +146,9 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
     if shard.is_some() {
         let part = Shard { night: night.clone(), directory: shown(recorder.directory.path()) };
-        recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
+        recorder
+            .directory
+            .save(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
     }
     let end = End {
         context,
@@ -220,13 +222,12 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
         }
         let night = joined.get_or_insert_with(|| part.clone());
         if (part.number, part.first_seed) != (night.number, night.first_seed) {
-            let what = format!(
-                "belongs to night {}, but the first shard belongs to night {}",
-                part.number, night.number
-            );
             return Err(Usage(format!(
-                "{} {what}: give all shards the same archive",
-                shown(directory)
+                "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: give all shards \
+                 the same archive",
+                shown(directory),
+                part.number,
+                night.number
             )));
         }
         night.failures.extend(part.failures);
@@ -350,7 +351,7 @@ impl End<'_> {
         if let Some(archive) = &self.archive {
             let oldest = self.options.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
-            recorder.directory.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
+            recorder.directory.note(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
         let done = Nights {
             // A shard has seen too few runs to tell what is stale.
@@ -363,10 +364,10 @@ impl End<'_> {
         };
         let report = done.report();
         recorder.write_reports(&report.heading(), RUNS);
-        recorder.put("night.json", report.json());
-        recorder.put("night.xml", report.junit());
-        recorder.put("night.md", report.text(Format::Markdown));
-        recorder.put("index.html", report.html(RUNS));
+        recorder.directory.save("night.json", report.json());
+        recorder.directory.save("night.xml", report.junit());
+        recorder.directory.save("night.md", report.text(Format::Markdown));
+        recorder.directory.save("index.html", report.html(RUNS));
         Nights { conclusion: self.campaign.finish(exit_code), ..done }
     }
 

@@ -2,7 +2,7 @@
 //! seeds, so that a simulation gives the same figures until something changes. It compares them
 //! with those of an earlier night, its baseline, as `detsim bench --baseline` does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
@@ -77,21 +77,17 @@ fn sample(
         let record = run_in(choice, scenario, seed);
         let mut figures = Run::of(seed, &measurement(&record.history)).figures;
         figures.retain(|key, _| COMPARED.iter().any(|figure| figure.key == key));
-        (seed, figures, (record.verdict > Verdict::Undecided).then_some(record))
+        (figures, (record.verdict > Verdict::Undecided).then_some(record))
     };
     context.monitor.note(&format!("measuring {} with the seeds 1..{SEEDS}", scenario.name));
     // Runs in real time would slow each other down.
     let threads = if choice.is_deterministic() { context.threads } else { Some(1) };
     let goal = Goal { runs: Some(SEEDS), ..Goal::default() };
-    let mut runs = BTreeMap::new();
-    let mut failed = BTreeMap::new();
     let mut pool = Workers::new(threads, context.monitor).begin(goal);
-    pool.run(1..=SEEDS, work, |(seed, figures, record), progress| {
-        progress.count(record.is_some());
-        runs.extend((!figures.is_empty()).then_some((seed, figures)));
-        failed.extend(record.map(|record| (seed, record)));
-    });
-    (runs.into_values().collect(), failed.into_values().next())
+    let results = pool.map(1..=SEEDS, work, |(_, failed)| failed.is_some());
+    let (mut figures, failed): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+    figures.retain(|of_seed| !of_seed.is_empty());
+    (figures, failed.into_iter().flatten().next())
 }
 
 /// The servers with the beginnings of their checksums. The simulated one is a part of detsim.
@@ -137,7 +133,9 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
                 ..subject(since[0].1)
             };
             let file = format!("baseline-{}.json", night.failures.len() + 1);
-            recorder.put(&file, Report { subjects: vec![then], ..Report::default() }.json());
+            recorder
+                .directory
+                .save(&file, Report { subjects: vec![then], ..Report::default() }.json());
             let path = shown(&recorder.directory.path().join(file));
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);

@@ -102,9 +102,10 @@ fn scripts(
         let generated = plan.map(|script| Loaded::generated(script, context.registry));
         return has_plan.then(|| Vec::from_iter(generated));
     };
-    let mut scripts = vec![match scenario.is_generator() {
-        true => scenario.drawn(suite.draw(scenario, failure.seed).script),
-        false => scenario.clone(),
+    let mut scripts = vec![if scenario.is_generator() {
+        scenario.drawn(suite.draw(scenario, failure.seed).script)
+    } else {
+        scenario.clone()
     }];
     // The fix may be in the user's files, of which the shrunk scenario is an old copy. And an
     // expectation is right only in the script for which it was written.
@@ -123,25 +124,19 @@ fn failing<'a>(
     known: &Failure,
 ) -> Vec<(&'a Loaded, RunRecord)> {
     let has_recurred = AtomicBool::new(false);
-    let work = |(index, (scenario, seed)): (usize, &(&'a Loaded, u64))| {
-        let record = run_in(&suite.choice, scenario, *seed);
+    let work = |&(scenario, seed): &(&'a Loaded, u64)| {
+        let record = run_in(&suite.choice, scenario, seed);
         let failures = sweep::summary(scenario, &record).by_failure();
         let is_known = failures
             .iter()
             .any(|it| is_same(name, known, &failure_name(it.failure(), &known.test), it.verdict));
         has_recurred.fetch_or(is_known, Ordering::Relaxed);
-        (is_known || is_of_server(record.verdict)).then_some((index, *scenario, record))
+        (is_known || is_of_server(record.verdict)).then_some((scenario, record))
     };
-    let left = runs.iter().enumerate().take_while(|_| !has_recurred.load(Ordering::Relaxed));
-    let mut failed = Vec::new();
+    let left = runs.iter().take_while(|_| !has_recurred.load(Ordering::Relaxed));
     context.monitor.note(&format!("retrying {name}"));
     let goal = Goal { runs: Some(runs.len() as u64), ..Goal::default() };
-    context.workers().begin(goal).run(left, work, |run, progress| {
-        progress.count(run.is_some());
-        failed.extend(run);
-    });
-    failed.sort_by_key(|(index, ..)| *index);
-    failed.into_iter().map(|(_, scenario, record)| (scenario, record)).collect()
+    context.workers().begin(goal).map(left, work, Option::is_some).into_iter().flatten().collect()
 }
 
 /// Whether a retry has shown the known failure. One wrong state breaks different rules of safety
@@ -159,9 +154,15 @@ fn is_of_server(verdict: Verdict) -> bool {
 /// A known failure with the run that has shown it again. It keeps the means to retry it.
 fn recurred(known: &Failure, again: Failure) -> Failure {
     let Failure { seed, needs, plan, source, failing_seeds, .. } = known.clone();
-    let expectations = match again.expectations.is_empty() {
-        true => known.expectations.clone(),
-        false => again.expectations.clone(),
-    };
-    Failure { seed, needs, plan, source, failing_seeds, expectations, ..again }
+    let expectations =
+        if again.expectations.is_empty() { &known.expectations } else { &again.expectations };
+    Failure {
+        seed,
+        needs,
+        plan,
+        source,
+        failing_seeds,
+        expectations: expectations.clone(),
+        ..again
+    }
 }

@@ -55,9 +55,10 @@ pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -
 
 /// Fails in a build without planted defects.
 fn require_defects() -> Result<(), Usage> {
-    match HAS_PLANTED_DEFECTS {
-        true => Ok(()),
-        false => Err(Usage(format!("this build has no planted defects; run `{COMMAND}`"))),
+    if HAS_PLANTED_DEFECTS {
+        Ok(())
+    } else {
+        Err(Usage(format!("this build has no planted defects; run `{COMMAND}`")))
     }
 }
 
@@ -176,13 +177,14 @@ pub fn signatures(
         short += usize::from(failed < seeds);
         all.extend(counts.into_keys());
     }
-    context
-        .monitor
-        .announce(&format!("defects with more than one signature: {split} of {}", scenarios.len()));
-    context.monitor.announce(&format!("distinct signatures: {}", all.len()));
-    context
-        .monitor
-        .announce(&format!("defects with fewer than {}: {short}", counted(seeds, "failing seeds")));
+    context.monitor.announce(&format!(
+        "bugs with more than one signature: {split} of {}\n\
+         distinct signatures: {}\n\
+         bugs with fewer than {}: {short}",
+        scenarios.len(),
+        all.len(),
+        counted(seeds, "failing seeds")
+    ));
     Ok(())
 }
 
@@ -271,9 +273,12 @@ fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
 /// The scenario without its defect.
 fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
     let is_kept = |word: &&str| !word.starts_with("planted=");
-    let whole = |line: &str| match line.starts_with("option ") {
-        true => line.split(' ').filter(is_kept).collect::<Vec<_>>().join(" "),
-        false => line.to_owned(),
+    let whole = |line: &str| {
+        if line.starts_with("option ") {
+            line.split(' ').filter(is_kept).collect::<Vec<_>>().join(" ")
+        } else {
+            line.to_owned()
+        }
     };
     changed(scenario, format!("{} without its defect", scenario.name), whole)
 }

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use detcd::planted::Defect;
 use detsim::capability::Capabilities;
-use detsim::language::ast::Statement;
-use detsim::language::value::{Settings, Value};
+use detsim::language::value::Value;
 use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::job::simulate;
@@ -90,7 +89,7 @@ pub fn sweep(
         row.iter().for_each(|row| context.monitor.announce(row));
     });
     let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
-    context.monitor.announce(summary(&defects, &searches).trim_end());
+    context.monitor.announce(&summary(&defects, &searches));
     Ok(())
 }
 
@@ -113,22 +112,20 @@ fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> b
 
 /// A run's generated scenario with a defect planted.
 fn with(defect: &str, scenario: &Loaded) -> Loaded {
-    let planted = Settings(vec![("planted".to_owned(), Value::Text(defect.to_owned()))]);
-    scenario.drawn(scenario.script.before_cluster(Statement::Option(planted)))
+    scenario.drawn(scenario.script.with_option("planted", Value::Text(defect.to_owned())))
 }
 
 fn summary(defects: &[String], searches: &[Search]) -> String {
     let mut text = String::new();
     for (defect, search) in defects.iter().zip(searches).filter(|(_, it)| !it.is_found) {
-        text.push_str(&format!("{defect:28} not found {}\n", search.effort()));
+        text += &format!("{defect:28} not found {}\n", search.effort());
     }
     let found = searches.iter().filter(|search| search.is_found).count();
     let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
     let share = found * 100 / defects.len().max(1);
-    text.push_str(&format!(
-        "a sweep alone found {found} of {}, {share} %, in {} s of CPU time\n",
-        counted(defects.len(), "planted defects"),
+    format!(
+        "{text}a sweep alone found {found} of {}, {share} %, in {} s of CPU time",
+        counted(defects.len(), "planted bugs"),
         cpu.as_secs()
-    ));
-    text
+    )
 }

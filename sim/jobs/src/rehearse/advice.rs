@@ -125,11 +125,10 @@ impl Subject<'_> {
                 continue;
             };
             let remedy = Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""));
-            all.push(Concern {
-                why: format!("{}: {why}", member.place_of(flag)),
-                is_fatal,
-                remedy,
-            });
+            all.push(
+                Concern::warning(format!("{}: {why}", member.place_of(flag)), remedy)
+                    .fatal_if(is_fatal),
+            );
         }
         all.extend(self.own_concerns(step));
         all
@@ -154,34 +153,29 @@ impl Subject<'_> {
             Step::Defragmentation => {
                 all.extend(self.probes().filter_map(|probe| self.impatient(probe)))
             }
-            Step::Expiry => all.extend(
-                self.deployment
-                    .first_expiry()
-                    .filter(|(_, days)| (0..SOON_DAYS).contains(days))
-                    .map(|(file, days)| {
-                        Concern::warning(
-                            format!("It expires in {}.", counted(days, "days")),
-                            by_hand(&format!("Renew {file}.")),
-                        )
-                    }),
-            ),
-            Step::Restore if !self.can_bump() => all.push(Concern::warning(
+            Step::Expiry => {
+                if let Some((file, days @ 0..SOON_DAYS)) = self.deployment.first_expiry() {
+                    let why = format!("The certificate expires in {}.", counted(days, "days"));
+                    all.push(Concern::manual(why, format!("Renew {file}.")));
+                }
+            }
+            Step::Restore if !self.can_bump() => all.push(Concern::manual(
                 "This release cannot bump the revision, so clients see it go back.",
-                by_hand("Restart all clients after a restore."),
+                "Restart all clients after a restore.",
             )),
             Step::Backup => {
-                all.extend(self.newer_backup().map(|minor| {
+                if let Some(minor) = self.newer_backup() {
                     let why = format!("The cluster that saved the backup had version 3.{minor}.");
-                    Concern {
-                        why,
-                        is_fatal: true,
-                        remedy: by_hand(&format!("Restore this backup with etcd 3.{minor}.")),
-                    }
-                }));
+                    all.push(
+                        Concern::manual(why, format!("Restore this backup with etcd 3.{minor}."))
+                            .fatal(),
+                    );
+                }
                 let risks = self.backup.into_iter().flat_map(|backup| self.risks(backup));
-                all.extend(risks.map(|why| {
-                    Concern::warning(why, by_hand("Look at your backup before you need it."))
-                }));
+                all.extend(
+                    risks
+                        .map(|why| Concern::manual(why, "Look at your backup before you need it.")),
+                );
             }
             Step::Change | Step::Upgrade if self.versions(step)[1].server > 0 => {
                 all.extend(self.upgrade_duties());
@@ -199,16 +193,18 @@ impl Subject<'_> {
     fn upgrade_duties(&self) -> Option<Concern> {
         let (old, new) = self.minors()?;
         if old.abs_diff(new) > 1 {
-            let remedy = by_hand("Change the release by one minor version at a time.");
-            let why = "etcd supports no larger step.".into();
-            return Some(Concern { why, is_fatal: true, remedy });
+            let action = "Change the release by one minor version at a time.";
+            return Some(
+                Concern::manual("etcd does not support skipping a minor version.", action).fatal(),
+            );
         }
-        let remedy = by_hand(
-            "Before the upgrade, run etcd 3.5.26 or later, and run `etcdutl check v2store \
-             --data-dir DIR` of 3.5 on each stopped member.",
-        );
-        let why = "etcd 3.6 does not start on v2 data, and detsim has not looked for any.";
-        ((old, new) == (5, 6)).then(|| Concern::warning(why, remedy))
+        ((old, new) == (5, 6)).then(|| {
+            Concern::manual(
+                "etcd 3.6 does not start on v2 data, and detsim has not looked for any.",
+                "Before the upgrade, run etcd 3.5.26 or later, and run `etcdutl check v2store \
+                 --data-dir DIR` of 3.5 on each stopped member.",
+            )
+        })
     }
 
     /// With `Type=notify`, systemd restarts a member that is still reading its database.
@@ -351,9 +347,10 @@ impl Subject<'_> {
                 member.guard().filter(|_| has_units && !member.is_guarded() && !member.is_derived),
             );
         }
-        let first_start = match has_units {
-            true => "create the directory `member` in its data directory, for etcd's user",
-            false => "give it an initial-cluster for that one start",
+        let first_start = if has_units {
+            "create the directory `member` in its data directory, for etcd's user"
+        } else {
+            "give it an initial-cluster for that one start"
         };
         let remedy = Remedy::new(GUARD, edits);
         (!remedy.edits.is_empty()).then(|| {
@@ -394,17 +391,11 @@ impl Subject<'_> {
         )
     }
 
-    fn tight_timeouts(&self) -> impl Iterator<Item = Concern> {
-        let rtt = self.conditions.rtt.filter(|rtt| self.deployment.election() < *rtt * 10);
-        rtt.into_iter().map(|rtt| {
-            Concern::warning(
-                format!(
-                    "The election timeout is less than ten round trips of {}.",
-                    show_duration(rtt)
-                ),
-                self.timeouts(),
-            )
-        })
+    fn tight_timeouts(&self) -> Option<Concern> {
+        let rtt = self.conditions.rtt.filter(|rtt| self.deployment.election() < *rtt * 10)?;
+        let why =
+            format!("The election timeout is less than ten round trips of {}.", show_duration(rtt));
+        Some(Concern::warning(why, self.timeouts()))
     }
 
     fn unequal(&self, flag: &str, default: u64) -> Option<Concern> {
@@ -440,11 +431,10 @@ impl Subject<'_> {
             .filter(|probe| !probe.is_command)
             .map(|probe| probe.place.replace(&probe.path, path));
         let remedy = Remedy::new(format!("Let the livenessProbe request {path}."), edits);
-        match remedy.edits.is_empty() {
-            true => {
-                remedy.then("Replace its command by an httpGet on a port of listen-metrics-urls.")
-            }
-            false => remedy,
+        if remedy.edits.is_empty() {
+            remedy.then("Replace its command by an httpGet on a port of listen-metrics-urls.")
+        } else {
+            remedy
         }
     }
 
@@ -480,10 +470,7 @@ impl Subject<'_> {
             "It fixes {} of {release}. One seed seldom meets them.",
             counted(fixes.len(), "known defects")
         );
-        Some(Concern::warning(
-            why,
-            by_hand(&format!("Upgrade to etcd {} or later.", fixes.iter().max()?)),
-        ))
+        Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
     }
 
     fn risks(&self, backup: &Backup) -> Vec<String> {

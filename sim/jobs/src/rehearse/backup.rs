@@ -72,26 +72,25 @@ impl Backup {
 
     /// What may surprise somebody who restores it, in sentences.
     pub fn risks(&self) -> Vec<String> {
-        let downgrade = format!(
-            "It was saved during a downgrade to {}, and a restored cluster goes on with that \
-             downgrade. End it with `etcdctl downgrade cancel` unless you want it.",
-            self.held.downgrade.as_deref().unwrap_or_default()
-        );
-        let risks = [
-            (
-                self.integrity == Integrity::Unhashed,
-                "This is a member's database, and restoring it needs --skip-hash-check. It has no \
-                 hash, so a changed value would go unnoticed, and it lacks the writes that were \
-                 only in the WAL. Use `etcdctl snapshot save`.",
-            ),
-            (
-                !self.held.alarms.is_empty(),
-                "It has an active alarm, so a restored cluster refuses writes until you run \
-                 `etcdctl alarm disarm`.",
-            ),
-            (self.held.downgrade.is_some(), &downgrade),
-            (self.content.live_keys == 0, "It has no keys. Check that it is of the right cluster."),
-        ];
-        risks.into_iter().filter(|(applies, _)| *applies).map(|(_, risk)| risk.to_owned()).collect()
+        let mut risks = Vec::new();
+        if self.integrity == Integrity::Unhashed {
+            risks.push("The backup is a copy of a member's database, so restoring it needs --skip-hash-check. It has no \
+             hash, so a changed value would go unnoticed, and it lacks the writes that were \
+             only in the WAL. Use `etcdctl snapshot save`.".to_owned());
+        }
+        if !self.held.alarms.is_empty() {
+            risks.push("The backup has an active alarm, so a restored cluster refuses writes until you run \
+             `etcdctl alarm disarm`.".to_owned());
+        }
+        if let Some(version) = &self.held.downgrade {
+            risks.push(format!("The backup was saved during a downgrade to {version}, and a restored cluster goes on with that \
+             downgrade. End it with `etcdctl downgrade cancel` unless you want it."));
+        }
+        if self.content.live_keys == 0 {
+            risks.push(
+                "The backup has no keys. Check that it is from the right cluster.".to_owned(),
+            );
+        }
+        risks
     }
 }

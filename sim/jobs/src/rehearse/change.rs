@@ -136,8 +136,7 @@ impl Change {
         let mut steps = Vec::new();
         let mut old = self.main.iter().filter_map(|it| it.from.as_ref());
         if self.has_further_steps() && old.any(|it| it.0.launcher.kind == LauncherKind::Pod) {
-            let reason = "so that Kubernetes restarts no member by itself";
-            steps.push(format!("First set the updateStrategy to OnDelete, {reason}."));
+            steps.push("First set the updateStrategy to OnDelete, so that Kubernetes restarts no member by itself.".to_owned());
         }
         let servers = |Move { from, to, .. }: &Move| Some([from.as_ref()?.1, to.as_ref()?.1]);
         let is_upgrade = self.main.iter().filter_map(servers).any(|[from, to]| from != to);

@@ -16,11 +16,22 @@ impl Concern {
         Concern { why: why.into(), is_fatal: false, remedy }
     }
 
+    /// A warning whose remedy the operator applies by hand, because it changes no file.
+    pub fn manual(why: impl Into<String>, action: impl Into<String>) -> Concern {
+        Concern::warning(why, Remedy::new(action, []))
+    }
+
+    /// Makes this concern fail its step, if `is_fatal` is true.
+    pub fn fatal_if(self, is_fatal: bool) -> Concern {
+        Concern { is_fatal, ..self }
+    }
+
+    /// Makes this concern fail its step.
+    pub fn fatal(self) -> Concern {
+        self.fatal_if(true)
+    }
+
     pub fn of(problem: &Problem) -> Concern {
-        Concern {
-            why: problem.to_string(),
-            is_fatal: problem.is_fatal,
-            remedy: problem.remedy.clone(),
-        }
+        Concern::warning(problem.to_string(), problem.remedy.clone()).fatal_if(problem.is_fatal)
     }
 }

@@ -1,7 +1,7 @@
 //! Gathers what the steps have found into decisions, each once and the worst first.
 
 use detsim_campaign::interrupt;
-use detsim_deployment::{Deployment, Edit, Remedy};
+use detsim_deployment::{Deployment, Edit};
 use detsim_reports::rehearsal::{Decision, Lost, Outcome};
 
 use super::concern::Concern;
@@ -31,12 +31,12 @@ fn concerns(Judged { step, row, concerns, .. }: &Judged) -> Vec<(Outcome, Concer
         && row.outcome > Outcome::Warning
         && all.iter().all(|(outcome, _)| *outcome != row.outcome)
     {
-        let title = match step.is_change() {
-            true => "Do not make this change as it is: detsim knows no safe way.".to_owned(),
-            false => format!("Look at the step {}: detsim knows no remedy.", row.name),
+        let title = if step.is_change() {
+            "Do not make this change as it is: detsim knows no safe way.".to_owned()
+        } else {
+            format!("Look at the step {}: detsim knows no remedy.", row.name)
         };
-        let remedy = Remedy::new(title, []);
-        all.push((row.outcome, Concern::warning("", remedy)));
+        all.push((row.outcome, Concern::manual("", title)));
     }
     all
 }
@@ -71,15 +71,15 @@ impl Decisions {
         }
         for step in steps {
             for (outcome, Concern { why, remedy, .. }) in concerns(step) {
-                let at = self
-                    .all
-                    .iter()
-                    .position(|decision| decision.title == remedy.title)
-                    .unwrap_or(self.all.len());
-                self.all.resize_with(self.all.len().max(at + 1), || Decision {
-                    title: remedy.title.clone(),
-                    follows_patch: known > 0,
-                    ..Decision::default()
+                let found = self.all.iter().position(|decision| decision.title == remedy.title);
+                let at = found.unwrap_or_else(|| {
+                    let title = remedy.title.clone();
+                    self.all.push(Decision {
+                        title,
+                        follows_patch: known > 0,
+                        ..Decision::default()
+                    });
+                    self.all.len() - 1
                 });
                 let decision = &mut self.all[at];
                 let row = &step.row;
@@ -92,15 +92,11 @@ impl Decisions {
                     outcome == Outcome::Failed && row.lost == Some(Lost::Acknowledged);
                 let seen = row.seen.first().filter(|_| {
                     why.is_empty()
-                        || row.lost == Some(Lost::Acknowledged) && outcome == Outcome::Failed
-                        || outcome == Outcome::Failed && row.name == Step::Runbook.name()
+                        || outcome == Outcome::Failed
+                            && (row.lost == Some(Lost::Acknowledged) || step.step == Step::Runbook)
                 });
-                merge(
-                    &mut decision.reasons,
-                    seen.map(|seen| format!("{}: {seen}", row.name))
-                        .into_iter()
-                        .chain((!why.is_empty()).then_some(why)),
-                );
+                merge(&mut decision.reasons, seen.map(|seen| format!("{}: {seen}", row.name)));
+                merge(&mut decision.reasons, (!why.is_empty()).then_some(why));
                 merge(&mut decision.steps, [row.name]);
                 merge(&mut decision.procedure, remedy.procedure);
                 for edit in remedy.edits {

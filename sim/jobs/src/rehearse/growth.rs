@@ -138,15 +138,16 @@ impl<'a> Growth<'a> {
             .map(|interval| format!(", with a client that compacts every {}", show_time(interval)));
         let client = client.unwrap_or_default();
         let shown = show_size(quota);
-        match peak < quota as f64 {
-            true => format!(
+        if peak < quota as f64 {
+            format!(
                 "{load}{client}, the database stays below {:.0} % of its quota of {shown}.",
                 (100.0 * peak / quota as f64).ceil()
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{load}{client}, the quota of {shown} is full in {}.",
                 show_time((quota as f64 - self.initial) / self.rate / self.revision_bytes)
-            ),
+            )
         }
     }
 
@@ -183,21 +184,15 @@ impl<'a> Growth<'a> {
             });
         }
         if needed >= quota {
-            let raised = QUOTAS.into_iter().find(|quota| needed < *quota as f64);
-            let remedy = raised.map_or(
-                Remedy::new("Write less, or divide the data among clusters.", []),
-                |raised| {
-                    Remedy::new(
-                        format!("Raise {QUOTA} to {}.", show_size(raised)),
-                        deployment.set(QUOTA, &raised.to_string()),
-                    )
-                },
-            );
-            all.push(Concern {
-                why: format!("{}: {}", member.place_of(QUOTA), self.forecast()),
-                is_fatal,
-                remedy,
-            });
+            let why = format!("{}: {}", member.place_of(QUOTA), self.forecast());
+            let remedy = match QUOTAS.into_iter().find(|quota| needed < *quota as f64) {
+                Some(raised) => Remedy::new(
+                    format!("Raise {QUOTA} to {}.", show_size(raised)),
+                    deployment.set(QUOTA, &raised.to_string()),
+                ),
+                None => Remedy::new("Write less, or divide the data among clusters.", []),
+            };
+            all.push(Concern { why, is_fatal, remedy });
         }
         all.extend(self.volume().into_iter().chain(self.limits()));
         all
@@ -225,19 +220,16 @@ impl<'a> Growth<'a> {
         let request = number(self.member, "max-request-bytes", 3 << 19);
         if value >= request {
             let why = format!("etcd refuses a request of more than {}.", show_size(request));
-            return Some(Concern {
-                why,
-                is_fatal: true,
-                remedy: Remedy::new("Write smaller values, or raise max-request-bytes.", []),
-            });
+            return Some(
+                Concern::manual(why, "Write smaller values, or raise max-request-bytes.").fatal(),
+            );
         }
         let why = format!(
             "{}: etcd suggests at most 8GB, since it maps the database into memory.",
             self.member.place_of(QUOTA)
         );
-        (quota(self.member) > QUOTAS[1]).then(|| {
-            Concern::warning(why, Remedy::new(format!("Lower {QUOTA}, if the data fits."), []))
-        })
+        (quota(self.member) > QUOTAS[1])
+            .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
     }
 
     /// A quota must stop writes while the volume still has room for a defragmentation.
@@ -253,7 +245,7 @@ impl<'a> Growth<'a> {
         );
         let title =
             format!("Enlarge the volumes to {}Gi, or lower {QUOTA}.", needed.div_ceil(1 << 30));
-        (capacity < needed).then(|| Concern::warning(why, Remedy::new(title, [])))
+        (capacity < needed).then(|| Concern::manual(why, title))
     }
 }
 

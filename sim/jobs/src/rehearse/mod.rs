@@ -32,7 +32,7 @@ use detsim_campaign::library::cluster;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_campaign::{About, Campaign, Conclusion, Context, Usage, interrupt};
 use detsim_deployment::{Deployment, Request, Topic};
 use detsim_record::Verdict;
 use detsim_record::words::and;
@@ -188,10 +188,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     let cluster = understood::cluster(&deployment, &conditions);
     let mut subject = Subject::new(&deployment, options, &conditions);
     let campaign = Campaign::open(context, "rehearse", Gate::of(&context.criteria, None)?)?;
-    let open = |path: &PathBuf| {
-        Backup::open(path, &campaign.directory)
-            .map_err(|it| Usage(format!("{}: {it}", shown(path))))
-    };
+    let open = |path: &PathBuf| Backup::open(path, &campaign.directory).in_file(path);
     let backup = match options.backup.as_ref().map(open).transpose()?.transpose() {
         Ok(backup) => backup,
         Err(flaw) => return Ok(conclude(context, options, &campaign, refused(flaw), BAD_BACKUP)),
@@ -207,8 +204,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
         Some(deployment) => {
             let old = Round::begin(stage, Subject { deployment, ..subject }, "-old", Step::ALL)?;
             if !old.has_started() && !interrupt::is_requested() {
-                let why = "the old files do not create a cluster: rehearse them without --to";
-                return Err(Usage(why.to_owned()));
+                return Err(Usage("the current files do not create a cluster, so no change can be rehearsed: rehearse them without --to".to_owned()));
             }
             let running = old.subject;
             let server = subject.servers.len() - 1;
@@ -443,7 +439,7 @@ fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Us
     let mut deployment = cluster::read(Request { files, root, members, ..Request::default() })?;
     let mut old = None;
     if !options.to.is_empty() {
-        let new = deployment.read_next(&options.to).map_err(|it| Usage(format!("--to: {it}")))?;
+        let new = deployment.read_next(&options.to).about("--to")?;
         old = Some(std::mem::replace(&mut deployment, new));
     }
     deployment.guesses.extend(options.runbook.guess(&deployment));
@@ -513,7 +509,7 @@ fn conclude(
         options.files.iter().chain(&options.to).chain(&options.backup).map(|it| shown(it)),
     );
     report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
-    campaign.directory.note(campaign.directory.put("index.html", report.html()));
+    campaign.directory.save("index.html", report.html());
     let fails_on_warnings = fails_on_warnings(context);
     Rehearsed { report, fails_on_warnings, conclusion: campaign.finish(exit_code) }
 }

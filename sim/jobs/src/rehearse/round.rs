@@ -10,7 +10,7 @@ use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Context, Series, Usage, header, interrupt};
-use detsim_deployment::{Guess, Remedy, Topic};
+use detsim_deployment::{Guess, Topic};
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};
 use detsim_results::run_summary::RunSummary;
@@ -180,17 +180,12 @@ impl<'a> Round<'a> {
 
     fn run_steps(&mut self, steps: &[Step], choice: &Choice) -> Result<(), Usage> {
         let directory = &self.stage.campaign.directory;
-        let unwritten =
-            |error| Usage(format!("cannot write to {}: {error}", shown(directory.path())));
         let mut series = Vec::new();
         let mut done = Vec::new();
         for &step in steps {
             let text = header::write(&self.subject.scenario(step), choice.environment());
-            let path = shown(
-                &directory
-                    .put(&format!("{}{}.scenario", step.name(), self.suffix), &text)
-                    .map_err(unwritten)?,
-            );
+            let path =
+                shown(&directory.put(&format!("{}{}.scenario", step.name(), self.suffix), &text)?);
             series.push(Series {
                 case: (step, Loaded::read(&path, &text, self.stage.context.registry)?),
                 seeds: self.seeds(step),
@@ -273,7 +268,7 @@ impl<'a> Round<'a> {
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))
             {
-                judged.add(Outcome::Undecided, Concern::warning(what, Remedy::new(settled_by, [])));
+                judged.add(Outcome::Undecided, Concern::manual(what, settled_by));
             }
         }
         if judged.row.outcome > Outcome::Passed
@@ -335,22 +330,18 @@ impl<'a> Round<'a> {
             Step::Runbook => Vec::from_iter(observed.scripts.concern(&self.subject, !has_failed)),
             Step::RestartsOnly if !self.has_passed(Step::Change) => Vec::new(),
             Step::RestartsOnly => {
-                let remedy = Remedy::new("Take the further steps above, in that order.", []);
                 let why = if has_failed { "" } else { "Otherwise the member list is out of date." };
-                vec![Concern::warning(why, remedy)]
+                vec![Concern::manual(why, "Take the further steps above, in that order.")]
             }
             _ if has_failed => self.subject.remedies(step, observed),
             _ => Vec::new(),
         };
         let fixes =
             summary.defects.iter().filter(|defect| !defect.is_accepted).filter_map(|defect| {
-                let remedy = Remedy::new(
-                    format!("Upgrade to etcd {} or later.", defect.fixed_in.as_ref()?),
-                    [],
-                );
-                Some(Concern::warning(
-                    format!("It fixes the known defect {}.", defect.name),
-                    remedy,
+                let action = format!("Upgrade to etcd {} or later.", defect.fixed_in.as_ref()?);
+                Some(Concern::manual(
+                    format!("That release fixes the known bug {}.", defect.name),
+                    action,
                 ))
             });
         for concern in concerns.into_iter().chain(fixes) {

@@ -1,6 +1,5 @@
 //! Says why the step `runbook` has failed, and whether that is the scripts' fault.
 
-use detsim_deployment::Remedy;
 use detsim_record::words::cut;
 use detsim_record::{RunRecord, ScriptCommand};
 
@@ -114,39 +113,42 @@ impl Scripts {
     /// Why a failure says nothing about the scripts, and what would settle it.
     pub fn excuse(&self, subject: &Subject<'_>) -> Option<Concern> {
         let runbook = subject.runbook;
-        let excuse = |why: String, title: &str| Some(Concern::warning(why, Remedy::new(title, [])));
         let lacks_snapshot = runbook.backup_script.is_none()
             && self.restore.as_ref().is_none_or(|it| it.error.contains("no such file"));
+        // Tools differ in whether they begin the message with a capital letter.
         let has_stopped_itself = self.has_failed
-            && self
-                .failed
-                .as_ref()
-                .is_none_or(|it| it.line.contains(".sh") || it.error.contains("o such file"));
-        match (&self.restore, &self.lack, runbook.guessed_answer()) {
+            && self.failed.as_ref().is_none_or(|command| {
+                command.line.contains(".sh")
+                    || command.error.to_lowercase().contains("no such file")
+            });
+        let (why, action) = match (&self.restore, &self.lack, runbook.guessed_answer()) {
             (Some(restore), ..)
                 if restore.has_failed
                     && !lacks_snapshot
                     && !restore.error.contains("not empty") =>
             {
-                None
+                return None;
             }
-            (_, Some(lack), _) => excuse(
-                format!("The script needs what the sandbox lacks: {lack}."),
+            (_, Some(lack), _) => (
+                format!("The script needs something that the sandbox lacks: {lack}."),
                 "Try the script on a real host, or without that part.",
             ),
-            (None, _, Some(answer)) => excuse(
-                format!("The script restored nothing, with the answer `{answer}`."),
+            (None, _, Some(answer)) => (
+                format!(
+                    "The script restored nothing after detsim answered its question with `{answer}`."
+                ),
                 "Give the script its arguments, and its answers with --answer.",
             ),
-            _ if lacks_snapshot && (has_stopped_itself || self.restore.is_some()) => excuse(
+            _ if lacks_snapshot && (has_stopped_itself || self.restore.is_some()) => (
                 format!(
                     "The script may not have found its snapshot, which is {}.",
                     runbook.snapshot()
                 ),
                 "Give the script its arguments, or name its snapshot with --backup-dir and --backup-name.",
             ),
-            _ => None,
-        }
+            _ => return None,
+        };
+        Some(Concern::manual(why, action))
     }
 
     /// What to change in the scripts.
@@ -176,6 +178,6 @@ impl Scripts {
             }
             _ => ("", "Fix the script."),
         };
-        Some(Concern::warning(why, Remedy::new(title, [])))
+        Some(Concern::manual(why, title))
     }
 }

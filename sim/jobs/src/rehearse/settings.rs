@@ -78,12 +78,10 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     let is_lost = member.file_path().is_some()
         && setting.source != Source::Key
         && member.setting(&flag).is_some_and(|it| it.source != Source::Key);
-    let successor = match is_known {
-        true => {
-            (is_lost && !flag.ends_with("-file")).then(|| (flag.clone(), setting.value.clone()))
-        }
-        false => successor(server, &flag, &setting.value)
-            .or_else(|| meant(server, &flag, &setting.value)),
+    let successor = if is_known {
+        (is_lost && !flag.ends_with("-file")).then(|| (flag.clone(), setting.value.clone()))
+    } else {
+        successor(server, &flag, &setting.value).or_else(|| meant(server, &flag, &setting.value))
     };
     let is_fatal = setting.source == Source::Flag && !is_known;
     Some(Ineffective { setting, fate, is_fatal, successor })

@@ -6,14 +6,14 @@ use std::time::Duration;
 use detsim::certainty;
 use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
-use detsim::language::value::{Settings, Value};
+use detsim::language::value::Value;
 use detsim::seed::RandomSource;
 use detsim_campaign::job::{Job, run_within};
 use detsim_campaign::library::Loaded;
 use detsim_campaign::progress::Goal;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Context, Usage, interrupt};
-use detsim_record::{Certainty, Finding, RunRecord, Time};
+use detsim_record::{Certainty, Finding, RunRecord};
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.
 const GRACE: Duration = Duration::from_millis(500);
@@ -27,11 +27,11 @@ pub(super) fn find(
     budget: Duration,
 ) -> Result<Certainty, Usage> {
     let Some(first) = record.primary() else {
-        let name = &loaded.name;
-        let seed = record.seed;
-        let verdict = record.verdict.name();
         return Err(Usage(format!(
-            "{name} with seed {seed} has no failure to analyze (verdict: {verdict})"
+            "{} with seed {} has no failure to analyze (verdict: {})",
+            loaded.name,
+            record.seed,
+            record.verdict.name()
         )));
     };
     let signature = first.signature();
@@ -48,33 +48,20 @@ pub(super) fn find(
         let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(predicate)
     };
-    let ended = loaded.script.before_cluster(Statement::Option(until_option(until)));
+    let ended = loaded.script.with_option("until", Value::Duration(Duration::from_nanos(until.0)));
     let script = if fails(ended.clone()) { &ended } else { &loaded.script };
     let fails = |branch: &Branch| fails(script.before_cluster(Statement::From(branch.clone())));
     let mut judge = |branches: &[Branch]| {
-        let mut done = Vec::with_capacity(branches.len());
-        let work = |(at, branch): (usize, &Branch)| (at, fails(branch));
-        pool.run(branches.iter().enumerate(), work, |result, progress| {
-            progress.count(result.1);
-            done.push(result);
-        });
-        done.sort_unstable();
+        let done = pool.map(branches.iter(), fails, |has_failed| *has_failed);
         // A branch that was abandoned at the deadline must not count as passed.
-        (done.len() == branches.len() && pool.has_time())
-            .then(|| done.iter().map(|(_, fails)| *fails).collect())
+        (done.len() == branches.len() && pool.has_time()).then_some(done)
     };
     let kinds = kinds(&loaded.script);
     let certainty = certainty::find(&signature, at, &kinds, &mut judge);
     if certainty.moments.is_empty() {
-        let what = "there was no time to run branches: allow more with `--certainty=5m`";
-        return Err(Usage(what.to_owned()));
+        return Err(Usage("--certainty: the time ran out before any repeat had ended; allow more, as with `--certainty=5m`".to_owned()));
     }
     Ok(certainty)
-}
-
-/// `until=12s`.
-fn until_option(until: Time) -> Settings {
-    Settings(vec![("until".to_owned(), Value::Duration(Duration::from_nanos(until.0)))])
 }
 
 /// The sources of randomness that a script uses. A plan's faults are explicit, not random.
@@ -97,7 +84,7 @@ mod tests {
         let text = "seed 7\noption recovery=1s\ncluster n1\nstart all\n";
         let script = detsim::run::Registry::BUILT_IN.parse("test", text).expect("legal");
         let branch = Branch { at: Duration::from_secs(3), number: 9, of: vec![RandomSource::Disk] };
-        let script = script.before_cluster(Statement::Option(until_option(Time(4_000_000_000))));
+        let script = script.with_option("until", Value::Duration(Duration::from_secs(4)));
         assert_eq!(
             script.before_cluster(Statement::From(branch)).to_string(),
             "seed 7\noption recovery=1s\noption until=4s\nfrom 3s draw 9 of=disk\ncluster n1\n\

@@ -44,8 +44,10 @@ pub fn diff(
     without: &[String],
 ) -> Result<Difference, Usage> {
     if other.is_none() && without.is_empty() {
-        let what = "name another run, or part of a line to leave out: `--without \"kill n2\"`";
-        return Err(Usage(what.to_owned()));
+        return Err(Usage(
+            "--diff: name another run, or part of a line to leave out: `--without \"kill n2\"`"
+                .to_owned(),
+        ));
     }
     let one = find(context, source, &[])?;
     let name = other.unwrap_or(&source.name).to_owned();

@@ -40,15 +40,13 @@ pub fn explain(
     } else {
         run(context, source, certainty)?
     };
-    let written = match file {
+    let file = match file {
         Some(file) => evidence::write_report(file, &record, &command).map(|()| file.to_owned()),
         None => {
             let directory = OutputDirectory::open(context.out.as_deref(), "explain")?;
             directory.put_run(&format!("{}.html", directory.name(&record)), &record, &command)
         }
-    };
-    let name = file.map_or("the report".to_owned(), detsim_campaign::paths::shown);
-    let file = written.map_err(|error| Usage(format!("cannot write {name}: {error}")))?;
+    }?;
     Ok(Explained { record, file })
 }
 

@@ -81,9 +81,10 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     inside::explain_hang(&job, choice, &mut record);
     let is_as_recorded =
         original.as_ref().is_some_and(|then| then.run.trace_hash == record.trace_hash);
-    let command = match is_as_recorded && is_bundle(Path::new(&source.name)) {
-        true => context.command(&["replay", &source.name], &choice.criteria.arguments()),
-        false => context.replay_command(job.scenario, &record, choice),
+    let command = if is_as_recorded && is_bundle(Path::new(&source.name)) {
+        context.command(&["replay", &source.name], &choice.criteria.arguments())
+    } else {
+        context.replay_command(job.scenario, &record, choice)
     };
     if let Err(Usage(what)) = keep_replay(context, &record, &command) {
         context.monitor.note(&what);
@@ -105,9 +106,8 @@ fn run_with_progress(
     keep: Keep,
 ) -> Result<(RunRecord, Vec<String>), Usage> {
     let mut pool = context.workers().begin(Goal { runs: Some(1), ..Goal::default() });
-    let mut done = None;
     interrupt::defer();
-    pool.run([job].into_iter(), |job| run_one(job, choice, keep), |run, _| done = Some(run));
+    let done = pool.map([job].into_iter(), |job| run_one(job, choice, keep), |_| false).pop();
     interrupt::stop_deferring();
     done.ok_or_else(|| Usage("interrupted: the run was abandoned".to_owned()))
 }

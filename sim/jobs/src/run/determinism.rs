@@ -6,7 +6,7 @@ use detsim_campaign::job::{Job, Keep};
 use detsim_campaign::library::Loaded;
 use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Usage};
+use detsim_campaign::{About, Campaign, Context, Usage};
 use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_results::run_summary::RunSummary;
@@ -51,8 +51,7 @@ pub fn check_determinism(
     choice.require_deterministic("--check-determinism")?;
     let hashing = choice.hashing_memory();
     // The working directory need not be writable.
-    let scratch =
-        Scratch::create().map_err(|error| Usage(format!("no temporary directory: {error}")))?;
+    let scratch = Scratch::create().about("cannot create a temporary directory")?;
     let campaign = Campaign::new(
         context.workers(),
         OutputDirectory::open(Some(scratch.as_ref()), "run")?,

@@ -22,8 +22,10 @@ pub use self::determinism::{Compared, Repeated, check_determinism};
 use self::results::Collector;
 pub use self::results::Runs;
 
-/// The default seeds and time budget, sized for interactive use.
-const FEW: (Seeds, Duration) = (Seeds::up_to(5), Duration::from_secs(60));
+/// Without seeds or a budget, these few seeds run, so that a user does not wait long.
+const DEFAULT_SEEDS: Seeds = Seeds::up_to(5);
+/// The budget unless the user gives one, or gives a range of seeds that has an end.
+const DEFAULT_BUDGET: Duration = Duration::from_secs(60);
 
 /// What to run.
 #[derive(Clone, Debug, Default)]
@@ -43,13 +45,10 @@ pub struct Options {
 impl Options {
     /// The seeds and the time budget, with defaults applied.
     fn extent(&self) -> (Seeds, Option<Duration>) {
-        let (few, minute) = FEW;
-        match (self.seeds, self.budget) {
-            (None, None) => (few, Some(minute)),
-            (None, budget) => (Seeds::ALL, budget),
-            (Some(endless @ Seeds { last: None, .. }), None) => (endless, Some(minute)),
-            (Some(seeds), budget) => (seeds, budget),
-        }
+        let seeds =
+            self.seeds.unwrap_or(if self.budget.is_some() { Seeds::ALL } else { DEFAULT_SEEDS });
+        let has_end = self.seeds.is_some_and(|seeds| seeds.last.is_some());
+        (seeds, self.budget.or((!has_end).then_some(DEFAULT_BUDGET)))
     }
 }
 

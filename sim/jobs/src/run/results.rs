@@ -9,7 +9,8 @@ use detsim_campaign::{Campaign, Conclusion, Context, interrupt};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
-use detsim_reports::sweep::catalog::{Catalog, Entry, Found};
+use detsim_reports::sweep::catalog::{self, Catalog, Entry, Found};
+use detsim_reports::sweep::index;
 use detsim_reports::sweep::requests::{Reached, Table};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
@@ -136,18 +137,16 @@ impl<'a> Collector<'a> {
             sentence: shown.sentence.clone(),
             html_report: shown.html_report.clone(),
         }));
-        directory.note(directory.index(
-            &done.runs,
-            &catalog,
-            &done.requested.section(&done.requests()),
-        ));
+        directory.save(catalog::FILE, catalog.html());
+        let requests = done.requested.section(&done.requests());
+        directory.save("index.html", index("detsim run", &done.runs, &catalog, &requests));
         let is_interrupted = interrupt::is_requested();
         let json = serde_json::json!({
             "verdict": if is_interrupted { verdict.max(Verdict::Undecided) } else { verdict },
             "interrupted": is_interrupted,
             "tally": Tally::of(&done.runs),
         });
-        directory.note(directory.put(SUMMARY, format!("{json:#}\n")));
+        directory.save(SUMMARY, format!("{json:#}\n"));
         Runs { conclusion: campaign.finish(verdict.exit_code()), ..done }
     }
 }

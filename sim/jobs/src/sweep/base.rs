@@ -3,8 +3,9 @@
 //! Two binaries schedule their threads differently, so one seed gives two different runs. A failure
 //! is therefore put down to the patch only if the base has it with none of several seeds.
 
-use detsim::language::ast::Statement;
-use detsim::language::value::{Settings, Value};
+use std::collections::BTreeSet;
+
+use detsim::language::value::Value;
 use detsim::run::Options;
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::Loaded;
@@ -45,10 +46,9 @@ impl Base {
         scenario: &Loaded,
         run: &RunRecord,
     ) -> Option<(String, Loaded)> {
-        let mut accepted =
-            Vec::from_iter(run.labels.iter().filter(|it| it.is_accepted).map(|it| &it.defect));
-        accepted.sort_unstable();
-        accepted.dedup();
+        let accepted = BTreeSet::from_iter(
+            run.labels.iter().filter(|label| label.is_accepted).map(|label| &label.defect),
+        );
         let name =
             accepted.into_iter().filter(|_| run.verdict == Verdict::Accepted).find(|name| {
                 let shows =
@@ -68,8 +68,7 @@ impl Base {
             "The known defect {name} is not accepted here: this scenario shows it with several \
              seeds on the patched build, and with none of {SEEDS} on the base."
         );
-        let option = Settings(vec![("reproduce".to_owned(), Value::Text(names))]);
-        Some((why, scenario.drawn(plan.before_cluster(Statement::Option(option)))))
+        Some((why, scenario.drawn(plan.with_option("reproduce", Value::Text(names)))))
     }
 }
 

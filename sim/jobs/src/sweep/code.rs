@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use detsim::capability::Capability;
-use detsim_campaign::Usage;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{Choice, named};
+use detsim_campaign::{About, Usage};
 use detsim_results::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 
@@ -57,7 +57,7 @@ impl Meter {
         let code = Code::of(program);
         let mut unmatched = BTreeSet::new();
         let changed = match (&options.diff, &options.base) {
-            (Some(diff), _) => Some(changed_by(diff, &code, &mut unmatched)?),
+            (Some(diff), _) => Some(changed_by(diff, &code, &mut unmatched).about("--diff")?),
             (_, Some(base)) => Some(changed_since(base, &code)?),
             _ => None,
         };
@@ -140,11 +140,10 @@ fn changed_by(
     code: &Code,
     unmatched: &mut BTreeSet<String>,
 ) -> Result<Vec<usize>, Usage> {
-    let wrong = |what: String| Usage(format!("--diff: {}: {what}", shown(diff)));
-    let bytes = std::fs::read(diff).map_err(|error| wrong(error.to_string()))?;
+    let bytes = std::fs::read(diff).in_file(diff)?;
     let files = BTreeSet::from_iter(code.lines.iter().map(|it| &*it.file));
     let mut changed = BTreeSet::new();
-    for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).map_err(wrong)? {
+    for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).in_file(diff)? {
         // Import paths have a major version where etcd's repository mostly has none.
         let end = format!("/{path}").replace("/v3/", "/");
         let meant = files.iter().filter(|it| it.replace("/v3/", "/").ends_with(&end));
@@ -192,12 +191,11 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
             }
         }
     }
-    match files.is_empty()
-        && !text.is_empty()
-        && !text.lines().any(|it| it.starts_with("diff --git "))
+    if files.is_empty() && !text.is_empty() && !text.lines().any(|it| it.starts_with("diff --git "))
     {
-        true => Err("expected a unified diff, as `git diff --no-color` prints it".to_owned()),
-        false => Ok(files),
+        Err("expected a unified diff, as `git diff --no-color` prints it".to_owned())
+    } else {
+        Ok(files)
     }
 }
 

@@ -366,9 +366,10 @@ fn sweep_one(
         || !record.history.apps.is_empty()
         || suite.swarm.reproduce.is_some()
         || suite.swarm.faults != suite.swarm.scale.faults;
-    summary.command = match is_altered && !script.is_empty() && summary.has_failed() {
-        true => String::new(),
-        false => context.replay_command(&apps::as_file(job.scenario, profile), &record, choice),
+    summary.command = if is_altered && !script.is_empty() && summary.has_failed() {
+        String::new()
+    } else {
+        context.replay_command(&apps::as_file(job.scenario, profile), &record, choice)
     };
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
     let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
@@ -416,9 +417,11 @@ fn has_reached(
 
 /// All that runs could reach in a world.
 fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
-    let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
-    let goals = goals.map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
-    let states = STATES.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
+    let visible = |(name, meaning, needs): (_, _, &[Capability])| {
+        needs.iter().all(|need| world.has(*need)).then_some(CoverageGoal { name, meaning })
+    };
+    let goals = goals::GOALS.iter().map(|goal| (goal.name, goal.meaning, goal.needs));
+    let states = STATES.iter().map(|state| (state.name, state.meaning, state.needs));
     let rules = Checker::ALL
         .iter()
         // No generated scenario has an application.
@@ -429,8 +432,8 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         })
         .map(|(checker, rule)| format!("{}/{}", checker.name(), rule.name()));
     CoverageGoals {
-        goals: goals.collect(),
-        states: states.map(|it| CoverageGoal { name: it.name, meaning: it.meaning }).collect(),
+        goals: goals.filter_map(visible).collect(),
+        states: states.filter_map(visible).collect(),
         requested: request_table(),
         rules: rules.collect(),
         ..CoverageGoals::default()

@@ -1,11 +1,9 @@
 //! Records a sweep's results in its directory, and writes its reports.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim_campaign::output_directory::OutputDirectory;
+use detsim_campaign::output_directory::{OutputDirectory, SavedRuns};
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Context, Usage, header, interrupt};
@@ -35,8 +33,7 @@ pub struct SweepRecorder {
     pub results: Results,
     /// Missing or unfinished shards of a merge.
     pub gaps: Vec<String>,
-    /// By scenario and failure: how many runs were saved, and the fewest operations among them.
-    saved: BTreeMap<(String, String), (u32, u64)>,
+    saved: SavedRuns,
 }
 
 impl SweepRecorder {
@@ -87,7 +84,14 @@ impl SweepRecorder {
         results: Results,
     ) -> SweepRecorder {
         let directory = Arc::new(directory);
-        SweepRecorder { state, head, directory, results, gaps: Vec::new(), saved: BTreeMap::new() }
+        SweepRecorder {
+            state,
+            head,
+            directory,
+            results,
+            gaps: Vec::new(),
+            saved: SavedRuns::default(),
+        }
     }
 
     /// All that the runs could reach in their world.
@@ -96,11 +100,6 @@ impl SweepRecorder {
         let left_out = self.head.left_out.clone();
         let caveats = self.head.caveats.clone();
         CoverageGoals { left_out, caveats, ..coverage(named.unwrap_or(Choice::default().kind())) }
-    }
-
-    /// Writes a file of the report.
-    pub fn put(&self, name: &str, contents: String) {
-        self.directory.note(self.directory.put(name, contents));
     }
 
     /// Records a finished run, with its record if it failed. Returns its replay command.
@@ -114,8 +113,7 @@ impl SweepRecorder {
             let saved = self.save(context, &mut swept, record);
             self.directory.note(saved);
         }
-        let logged = self.state.add(&swept);
-        self.directory.note(logged);
+        self.directory.note(self.state.add(&swept));
         self.results.add(swept);
         self.results.runs.last().map_or("", |run| &run.command)
     }
@@ -136,18 +134,14 @@ impl SweepRecorder {
         context: &Context,
         swept: &mut SeedResult,
         record: &RunRecord,
-    ) -> io::Result<()> {
+    ) -> Result<(), Usage> {
         let run = &mut swept.summary;
         let is_generated = !swept.script.is_empty();
         let needs_file = run.command.is_empty();
-        let alike = (run.scenario.clone(), run.failure().to_owned());
-        let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
-        let is_dropped =
-            record.scenario != NAME && *count >= SAVED_MAX && run.operations >= *fewest;
+        let is_dropped = record.scenario != NAME && !self.saved.admit(run, SAVED_MAX);
         if is_dropped && !needs_file {
             return Ok(());
         }
-        (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
         let name = self.directory.name(record);
         if is_generated {
             let script = header::of_run(&swept.script, record);
@@ -173,15 +167,13 @@ impl SweepRecorder {
                 again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
             }
         });
-        self.directory.note_other(read);
-        let logged = again.iter().try_for_each(|run| self.state.add(run));
-        self.directory.note(logged);
+        self.directory.note(read);
+        self.directory.note(again.iter().try_for_each(|run| self.state.add(run)));
     }
 
     /// Marks the sweep as complete.
     pub(super) fn finish(&mut self) {
-        let logged = self.state.finish();
-        self.directory.note(logged);
+        self.directory.note(self.state.finish());
     }
 
     /// Writes the statistics, and the report of all runs to `html_report`. Returns the statistics.
@@ -192,12 +184,12 @@ impl SweepRecorder {
         json["interrupted"] = interrupt::is_requested().into();
         json["gaps"] = self.gaps.clone().into();
         let json = json.to_string();
-        self.put(html_report, report::html(title, &self.results, &coverage));
-        self.put("sweep.json", json.clone());
+        self.directory.save(html_report, report::html(title, &self.results, &coverage));
+        self.directory.save("sweep.json", &json);
         if let Some(lines) = &self.results.code {
             let saved = serde_json::to_string(lines).expect("coverage is plain data");
-            self.put(PROFILE, profile(lines));
-            self.put(code::NAME, saved);
+            self.directory.save(PROFILE, profile(lines));
+            self.directory.save(code::NAME, saved);
         }
         json
     }

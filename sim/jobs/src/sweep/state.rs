@@ -18,7 +18,7 @@ use detsim_campaign::output_directory::OutputDirectory;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
-use detsim_campaign::{Campaign, Usage, binary};
+use detsim_campaign::{About, Campaign, Usage, binary};
 use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
@@ -174,12 +174,11 @@ pub struct StateFile {
 impl StateFile {
     /// Creates a new state file.
     pub(crate) fn begin(directory: &OutputDirectory, head: &Head) -> Result<StateFile, Usage> {
-        let path = directory.path().join(NAME);
-        let begin = || {
-            directory.put(NAME, line(head)?)?;
-            OpenOptions::new().append(true).open(&path)
-        };
-        let file = begin().map_err(|error: io::Error| broken(&path, &error))?;
+        StateFile::open(directory.put(NAME, line(head))?)
+    }
+
+    fn open(path: PathBuf) -> Result<StateFile, Usage> {
+        let file = OpenOptions::new().append(true).open(&path).in_file(&path)?;
         Ok(StateFile { file, path })
     }
 
@@ -187,21 +186,17 @@ impl StateFile {
     pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
         let path = directory.join(NAME);
         let mut done = Distinct::default();
-        let Done { head: then, lines, .. } = read(&path, |run| done.add(run))
-            .map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
+        let Done { head: then, lines, .. } = read(&path, |run| done.add(run)).about("--resume")?;
         let other = format!("it was started as shard {}, not {}", then.shard, head.shard);
         let other = (then.shard != head.shard).then_some(other);
         if let Some(difference) = then.difference(head).or(other) {
             let path = shown(&path);
             return Err(Usage(format!("{path} cannot be resumed: {difference}")));
         }
-        let open = || {
-            let file = OpenOptions::new().append(true).open(&path)?;
-            file.set_len(lines.end)?;
-            Ok(file)
-        };
-        let file = open().map_err(|error: io::Error| broken(&path, &error))?;
-        Ok((StateFile { file, path }, done.sorted()))
+        let state = StateFile::open(path)?;
+        // This removes a torn last line, and the line that marks the sweep as finished.
+        state.file.set_len(lines.end).in_file(&state.path)?;
+        Ok((state, done.sorted()))
     }
 
     /// Creates a state file from several compatible sweeps. Also returns their results, and
@@ -218,9 +213,10 @@ impl StateFile {
         for directory in directories {
             let path = directory.join(NAME);
             if !path.is_file() {
-                let what =
-                    format!("{} is not a sweep directory: it has no {NAME}", shown(directory));
-                return Err(Usage(what));
+                return Err(Usage(format!(
+                    "{} is not a sweep directory: it has no {NAME}",
+                    shown(directory)
+                )));
             }
             let done = read(&path, |run| runs.add(run))?;
             parts.push(done.head.shard);
@@ -241,11 +237,11 @@ impl StateFile {
         let head = Head { shard: Shard::ALL, ..head };
         let mut state = StateFile::begin(into, &head)?;
         for (path, lines) in logs {
-            state.append(&path, lines).map_err(|error| broken(&state.path, &error))?;
+            state.append(&path, lines).in_file(&state.path)?;
         }
         gaps.extend(Shard::missing(&parts).iter().map(|part| format!("shard {part} is missing")));
         if gaps.is_empty() {
-            state.finish().map_err(|error| broken(&state.path, &error))?;
+            state.finish()?;
         }
         Ok((state, head, runs.sorted(), gaps))
     }
@@ -263,13 +259,13 @@ impl StateFile {
     }
 
     /// Marks the sweep as complete: all seeds are done, or the budget is spent.
-    pub(crate) fn finish(&mut self) -> io::Result<()> {
-        self.file.write_all(FINISHED.as_bytes())
+    pub(crate) fn finish(&mut self) -> Result<(), Usage> {
+        self.file.write_all(FINISHED.as_bytes()).in_file(&self.path)
     }
 
     /// Appends a finished seed.
-    pub(crate) fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
-        self.file.write_all(line(swept)?.as_bytes())
+    pub(crate) fn add(&mut self, swept: &SeedResult) -> Result<(), Usage> {
+        self.file.write_all(line(swept).as_bytes()).in_file(&self.path)
     }
 }
 
@@ -310,15 +306,15 @@ struct Done {
 
 /// Reads one line at a time, because a core-hour fills 350 MB.
 fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
-    let mut file = BufReader::new(File::open(path).map_err(|error| broken(path, &error))?);
+    let mut file = BufReader::new(File::open(path).in_file(path)?);
     let mut next = || {
         let mut line = Vec::new();
-        file.read_until(b'\n', &mut line).map_err(|error| broken(path, &error))?;
+        file.read_until(b'\n', &mut line).in_file(path)?;
         Ok(if line.ends_with(b"\n") { line } else { Vec::new() })
     };
     let first = next()?;
-    let head = serde_json::from_slice(&first)
-        .map_err(|error| Usage(format!("{} is not a sweep log: {error}", shown(path))))?;
+    let head =
+        serde_json::from_slice(&first).about(format!("{} is not a sweep log", shown(path)))?;
     let mut lines = first.len() as u64..first.len() as u64;
     loop {
         let line = next()?;
@@ -331,12 +327,8 @@ fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
     }
 }
 
-fn line(of: &impl Serialize) -> io::Result<String> {
-    Ok(serde_json::to_string(of)? + "\n")
-}
-
-fn broken(path: &Path, error: &io::Error) -> Usage {
-    Usage(format!("{}: {error}", shown(path)))
+fn line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("headers and results are plain data") + "\n"
 }
 
 #[cfg(test)]

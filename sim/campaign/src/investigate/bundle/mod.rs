@@ -22,7 +22,7 @@ use crate::library::{Loaded, load};
 use crate::output_directory::{self, OutputDirectory};
 use crate::paths::shown;
 use crate::worlds::Choice;
-use crate::{Context, Named, Usage, header, interrupt};
+use crate::{About, Context, Named, Usage, header, interrupt};
 
 /// Writes the bundle of a run. It replays the plan, to learn which files that reads.
 ///
@@ -57,10 +57,10 @@ pub fn save(
     }
     let mut files = BTreeMap::new();
     let mut add = |path: &Path| {
-        let bytes = std::fs::read(path).map_err(|error| failed(path, error))?;
+        let bytes = std::fs::read(path).in_file(path)?;
         let sum = sha256(&bytes);
         files.extend(carries_files.then(|| (sum.clone(), bytes)));
-        Ok::<_, Usage>(sum)
+        Ok(sum)
     };
     let mut manifest = Manifest { format: FORMAT, carries_files, ..Manifest::default() };
     for server in choice.servers() {
@@ -74,10 +74,7 @@ pub fn save(
         manifest.inputs.push(Entry { name, input });
     }
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
-    archive
-        .to_bytes()
-        .and_then(|it| output_directory::write(file, it))
-        .map_err(|error| failed(file, error))
+    output_directory::write(file, archive.to_bytes().in_file(file)?)
 }
 
 /// A bundle that has been read. Nothing of it has been written or started.
@@ -99,17 +96,17 @@ impl Bundle {
     ///
     /// If it is damaged or too new.
     pub fn read(file: &Path, registry: Registry) -> Result<Bundle, Usage> {
-        let archive = Archive::read(file).map_err(|why| failed(file, why))?;
+        let archive = Archive::read(file).in_file(file)?;
         let record = RunRecord::from_json(&archive.record)
-            .map_err(|why| failed(file, format!("this detsim cannot read its record: {why}")))?;
+            .about("this version of detsim cannot read the bundle's record")
+            .in_file(file)?;
         let plan =
             load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
         // The user must be shown the very statements that will run.
         if plan.template().is_some() {
-            return Err(failed(file, "the bundle is damaged: its plan has choices"));
+            return Err("the bundle is damaged: its plan has random choices, which detsim never writes into a plan").in_file(file);
         }
-        let environment = header::read(&plan.story).map_err(|why| failed(file, why))?;
-        let servers = environment.unwrap_or_default().servers;
+        let servers = header::read(&plan.story).in_file(file)?.unwrap_or_default().servers;
         Ok(Bundle { record, archive, plan, servers })
     }
 
@@ -141,9 +138,8 @@ impl Bundle {
     /// If a file cannot be written, or its servers cannot be found.
     pub fn unpack(&self, directory: &OutputDirectory, context: &Context) -> Result<Named, Usage> {
         let archive = &self.archive;
-        let unwritable = |error| failed(directory.path(), error);
-        directory.put(RECORD, &archive.record).map_err(unwritable)?;
-        directory.put(PLAN, &archive.plan).map_err(unwritable)?;
+        directory.put(RECORD, &archive.record)?;
+        directory.put(PLAN, &archive.plan)?;
         let mut loaded = self.plan.clone();
         let choice = if archive.manifest.carries_files {
             with_carried_files(archive, &self.servers, directory, &mut loaded, context)?
@@ -155,10 +151,6 @@ impl Bundle {
         }
         Ok(Named { loaded, seed: Some(self.record.seed), choice })
     }
-}
-
-fn failed(path: &Path, why: impl std::fmt::Display) -> Usage {
-    Usage(format!("{}: {why}", shown(path)))
 }
 
 fn utility(choice: &Choice) -> Option<PathBuf> {
@@ -183,9 +175,9 @@ fn with_carried_files(
 ) -> Result<Choice, Usage> {
     let put = |name: &Path, sum: &String| {
         let path = directory.path().join(name);
-        let written = output_directory::write(&path, &files[sum])
-            .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)));
-        written.map_err(|error| failed(&path, error)).map(|()| path)
+        output_directory::write(&path, &files[sum])?;
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).in_file(&path)?;
+        Ok(path)
     };
     if servers.len() != manifest.servers.len() {
         return Err(Usage("the bundle is damaged: it lacks a server of its plan".to_owned()));

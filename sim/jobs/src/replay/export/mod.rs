@@ -105,19 +105,16 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
         translates_flags: Options::of(&named.loaded.script, record.seed).translates_flags(),
         diagnosis,
     };
-    let put = |name: &str, text: &str| {
-        output.put(name, text).map_err(|error| Usage(format!("{}: {error}", shown(directory))))
-    };
     let mut files = Vec::new();
     let steps = timeline::steps(record, context.registry.vocabulary());
     let reproduction = match script::write(&report, &steps) {
         Ok(text) => {
-            files.push(put("reproduce.sh", &text)?);
+            files.push(output.put("reproduce.sh", &text)?);
             try_script(context, &files[0], report.servers.first())?
         }
         Err(obstacle) => format!("There is no script, because {obstacle}."),
     };
-    files.insert(0, put("issue.md", &issue::write(&report, &reproduction))?);
+    files.insert(0, output.put("issue.md", issue::write(&report, &reproduction))?);
     let is_sensitive = record.findings.iter().any(|finding| {
         matches!(Verdict::from(finding.severity), Verdict::Crash | Verdict::Liveness)
     });

@@ -157,9 +157,10 @@ fn lives(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         add(shutdown.from, shutdown.host, "signal TERM {}", "is asked to stop");
     }
     for down in &facts.processes.downtimes {
-        match record.history.exits.iter().any(|it| it.member == down.host && it.at == down.from) {
-            true => add(down.from, down.host, "exited {}", "exits"),
-            false => add(down.from, down.host, "crash {}", "is killed"),
+        if record.history.exits.iter().any(|it| it.member == down.host && it.at == down.from) {
+            add(down.from, down.host, "exited {}", "exits")
+        } else {
+            add(down.from, down.host, "crash {}", "is killed")
         }
     }
     for change in &facts.processes.data_changes {
@@ -221,9 +222,10 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     let word = with_urls(record, flag, |variable| format!("${{{variable}}}"));
     let rest = with_urls(record, flag, |_| String::new());
     let is_plain = rest.chars().all(|it| it.is_ascii_alphanumeric() || "-_=,.".contains(it));
-    match is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
-        true => Ok(format!(" \\\n    {word}")),
-        false => Err(format!("`--{name}={value}` needs a file or an address of its own")),
+    if is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
+        Ok(format!(" \\\n    {word}"))
+    } else {
+        Err(format!("`--{name}={value}` needs a file or an address of its own"))
     }
 }
 

@@ -6,8 +6,7 @@
 //! does that. It reads real clocks and starts threads, but each run stays on one thread.
 //!
 //! ```
-//! use detsim_campaign::demands::Gate;
-//! use detsim_campaign::{Campaign, Context, Series, job};
+//! use detsim_campaign::{Campaign, Context, Gate, Series, job};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let out = std::env::temp_dir().join(format!("detsim-example-{}", std::process::id()));
@@ -49,7 +48,15 @@ pub mod worlds;
 
 pub use campaign::{Campaign, Conclusion, Series};
 pub use context::{Context, MakeHosted, Provider};
+pub use demands::{Demands, Gate};
 pub use error::{About, USAGE, Usage};
 pub use investigate::{bundle, inside};
+pub use job::{Job, Keep, run_in};
+pub use library::Loaded;
 pub use named::Named;
+pub use output_directory::OutputDirectory;
+pub use paths::shown;
+pub use progress::Goal;
 pub use reporting::{evidence, output_directory};
+pub use seeds::Seeds;
+pub use worlds::Choice;

@@ -9,8 +9,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use detsim_campaign::paths::{destination, is_same, shown};
-use detsim_campaign::{Context, Usage};
+use detsim_campaign::paths::{destination, is_same};
+use detsim_campaign::{Context, Usage, shown};
 
 /// An option that names an output file.
 struct Output {

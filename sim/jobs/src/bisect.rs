@@ -6,12 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_campaign::criteria::FINDINGS;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::progress::Goal;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{About, Context, Usage, header};
+use detsim_campaign::{About, Choice, Context, Goal, Loaded, Seeds, Usage, header, run_in};
 use detsim_record::words::counted;
 use detsim_record::{Finding, Release, RunRecord, Verdict};
 use serde::Serialize;

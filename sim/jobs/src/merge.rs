@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use detsim_campaign::demands::{Demands, Gate};
-use detsim_campaign::output_directory::{OutputDirectory, copy_tree};
-use detsim_campaign::paths::shown;
-use detsim_campaign::{About, Campaign, Context, Usage};
+use detsim_campaign::output_directory::copy_tree;
+use detsim_campaign::{About, Campaign, Context, Demands, Gate, OutputDirectory, Usage, shown};
 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::job::run_one;
 use detsim_campaign::library::Form;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Context, interrupt};
+use detsim_campaign::{Choice, Context, Job, Keep, interrupt};
 use detsim_process::Scratch;
 use detsim_results::run_summary::RunSummary;
 

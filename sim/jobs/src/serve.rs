@@ -4,13 +4,10 @@ use std::time::Duration;
 
 use detsim::language::ast::Statement;
 use detsim::language::value::Value;
-use detsim_campaign::demands::Gate;
 use detsim_campaign::evidence::keep_run;
-use detsim_campaign::job::{draw, run_in};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::output_directory::OutputDirectory;
+use detsim_campaign::job::draw;
 use detsim_campaign::worlds::Audience;
-use detsim_campaign::{Context, Usage, interrupt};
+use detsim_campaign::{Context, Gate, Loaded, OutputDirectory, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::output_directory::{OutputDirectory, write};
+use detsim_campaign::output_directory::write;
 use detsim_campaign::shrink::{scenario_text, shrink_run};
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Named, Usage, interrupt};
+use detsim_campaign::{
+    Campaign, Choice, Context, Loaded, Named, OutputDirectory, Usage, interrupt, run_in,
+};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_results::command;

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use detsim::Json;
 use detsim_campaign::bundle::Bundle;
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::{is_bundle, shown};
-use detsim_campaign::{About, Context, Named, Usage};
+use detsim_campaign::paths::is_bundle;
+use detsim_campaign::{About, Context, Named, OutputDirectory, Usage, shown};
 use detsim_record::RunRecord;
 
 /// Names one run.

@@ -1,8 +1,7 @@
 //! `detsim bisect`: finds the release or commit of etcd that introduced a failure, or fixed it.
 
 use clap::Args;
-use detsim_campaign::seeds::{self, Seeds};
-use detsim_campaign::{Context, Usage};
+use detsim_campaign::{Context, Seeds, Usage, seeds};
 use detsim_jobs::bisect::{self, Options, Tested};
 use detsim_jobs::cases::own_case;
 use detsim_record::Verdict;

@@ -10,11 +10,10 @@ use detsim::language::promises::check_of;
 use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
-use detsim_campaign::library::{Library, Loaded, canonical};
+use detsim_campaign::library::{Library, canonical};
 use detsim_campaign::output_directory::write;
-use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
-use detsim_campaign::{About, Context, USAGE, Usage};
+use detsim_campaign::{About, Context, Loaded, USAGE, Usage, shown};
 use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 

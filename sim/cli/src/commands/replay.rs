@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use detsim_campaign::output_directory::{OutputDirectory, write};
-use detsim_campaign::paths::shown;
-use detsim_campaign::{About, Context, Usage, inside, interrupt};
+use detsim_campaign::output_directory::write;
+use detsim_campaign::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{Time, Verdict};

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_campaign::output_directory::write;
-use detsim_campaign::paths::shown;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::{Conclusion, Context, Usage, interrupt};
+use detsim_campaign::{Conclusion, Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::planted;
 use detsim_jobs::run::{self, Compared, Demonstration, Options, Repeated, Runs};
 use detsim_record::Verdict;

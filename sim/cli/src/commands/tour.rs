@@ -1,6 +1,6 @@
 //! What `detsim` without a command runs and prints: four accidents, on one screen.
 
-use detsim_campaign::paths::shown;
+use detsim_campaign::shown;
 use detsim_jobs::run::{Demonstration, Runs};
 use detsim_record::Verdict;
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use detsim::language::value::{Value, show_duration, show_percent, show_size};
 use detsim::run::CpuCosts;
-use detsim_campaign::Usage;
-use detsim_campaign::paths::shown;
+use detsim_campaign::{Usage, shown};
 
 use super::processor::Processor;
 use crate::disks::{Disk, usual_disks};

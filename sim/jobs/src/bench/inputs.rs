@@ -10,7 +10,7 @@ use detsim::language::ast::{Action, Statement};
 use detsim::language::value::{Value, ValueType, show_size};
 use detsim::measure::benchmark::{Subject, WRITTEN};
 use detsim::workload::KV;
-use detsim_campaign::worlds::Choice;
+use detsim_campaign::Choice;
 use detsim_record::words::{and, counted};
 
 use crate::disks::USUAL_BANDWIDTH;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use detsim::language::value::{Settings, Value, ValueType, show_duration};
 use detsim::run::Registry;
-use detsim_campaign::Usage;
-use detsim_campaign::library::Loaded;
+use detsim_campaign::{Loaded, Usage};
 use detsim_record::words::counted;
 
 use super::cluster::{Cluster, ClusterOptions, Preload};

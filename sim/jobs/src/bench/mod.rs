@@ -18,11 +18,8 @@ use std::collections::BTreeMap;
 
 use detsim::capability::Capability;
 use detsim::measure::benchmark::Subject;
-use detsim_campaign::demands::Gate;
 use detsim_campaign::job::remarks_on_setup;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_campaign::{Campaign, Choice, Conclusion, Context, Gate, Loaded, Usage, interrupt};
 use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 

@@ -6,12 +6,9 @@ use std::time::Duration;
 use detsim::language::value::show_duration;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Series, Usage, interrupt};
+use detsim_campaign::{
+    Campaign, Choice, Context, Gate, Loaded, Seeds, Series, Usage, interrupt, run_in,
+};
 use detsim_record::Verdict;
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};

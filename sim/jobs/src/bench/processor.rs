@@ -7,8 +7,7 @@ use std::time::Duration;
 use detsim::capability::Capability;
 use detsim::measure::benchmark::{Run, Subject};
 use detsim::run::measure::measurement;
-use detsim_campaign::job::run_in;
-use detsim_campaign::{About, Context, Usage};
+use detsim_campaign::{About, Context, Usage, run_in};
 use detsim_record::words::and;
 
 use super::cluster::ClusterOptions;

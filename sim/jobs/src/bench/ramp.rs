@@ -9,9 +9,7 @@ use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
 use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
 use detsim::run::measure::{backlog, idle_latency, measurement, period};
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Choice, Loaded, run_in};
 use detsim_record::{Ending, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 

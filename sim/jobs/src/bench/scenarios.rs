@@ -9,14 +9,12 @@ use detsim::language::flags::SERVER;
 use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
-use detsim_campaign::demands::{Demands, Gate};
-use detsim_campaign::job::{draw, run_in};
-use detsim_campaign::library::{Loaded, parse};
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{About, Campaign, Context, Series, Usage};
+use detsim_campaign::job::draw;
+use detsim_campaign::library::parse;
+use detsim_campaign::{
+    About, Campaign, Choice, Context, Demands, Gate, Loaded, OutputDirectory, Seeds, Series, Usage,
+    run_in, shown,
+};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::{Comparison, Report};

@@ -11,11 +11,9 @@ use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::Latencies;
 use detsim::world::{Hosts, Launch, World};
-use detsim_campaign::demands::Gate;
 use detsim_campaign::progress::Silent;
-use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::named;
-use detsim_campaign::{About, Campaign, Context, Series, Usage};
+use detsim_campaign::{About, Campaign, Context, Gate, Seeds, Series, Usage};
 use detsim_process::ProcessWorld;
 use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};

@@ -2,9 +2,8 @@
 
 use detsim::language::value::show_size;
 use detsim::run::Options;
-use detsim_campaign::Usage;
-use detsim_campaign::library::{Loaded, parse};
-use detsim_campaign::worlds::Choice;
+use detsim_campaign::library::parse;
+use detsim_campaign::{Choice, Loaded, Usage};
 
 use super::inputs;
 use crate::disks::USUAL_BANDWIDTH;

@@ -19,14 +19,11 @@ use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::show_duration;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::job::{Job, Keep, draw, inspect, run_in};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
-use detsim_campaign::progress::Goal;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Conclusion, Context, Usage};
+use detsim_campaign::job::{draw, inspect};
+use detsim_campaign::{
+    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
+    run_in, shown,
+};
 use detsim_record::{FaultKind, LastingFault, MemberIndex, RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 

@@ -9,10 +9,10 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::Usage;
 use detsim_campaign::output_directory::write;
-use detsim_campaign::paths::{shown, tidy_path};
+use detsim_campaign::paths::tidy_path;
 use detsim_campaign::progress::Monitor;
+use detsim_campaign::{Usage, shown};
 use detsim_record::words::and;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_results::nights::Night;

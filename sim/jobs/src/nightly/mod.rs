@@ -17,10 +17,9 @@ use detsim::HAS_PLANTED_DEFECTS;
 use detsim::Json;
 use detsim_campaign::job::simulate;
 use detsim_campaign::library::Library;
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::{Campaign, Conclusion, Context, Usage, binary, bundle, interrupt};
+use detsim_campaign::{
+    Campaign, Conclusion, Context, OutputDirectory, Seeds, Usage, binary, bundle, interrupt, shown,
+};
 use detsim_record::{Environment, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
 use detsim_results::code::CodeCoverage;

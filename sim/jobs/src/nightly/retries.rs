@@ -3,10 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use detsim::run::planned_seed;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::{Form, Loaded};
-use detsim_campaign::progress::Goal;
-use detsim_campaign::{Context, interrupt};
+use detsim_campaign::library::Form;
+use detsim_campaign::{Context, Goal, Loaded, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
     Failure, FailureStatus, Night, REGRESSION, failure_histories, failure_name,

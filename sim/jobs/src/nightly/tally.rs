@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use detsim_campaign::Context;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::paths::shown;
+use detsim_campaign::{Context, Loaded, shown};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};

@@ -13,11 +13,8 @@ use detsim::language::value::Value;
 use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::job::simulate;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::progress::Goal;
-use detsim_campaign::seeds::Seeds;
 use detsim_campaign::workers::lock;
-use detsim_campaign::{Context, Usage};
+use detsim_campaign::{Context, Goal, Loaded, Seeds, Usage};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 

@@ -6,8 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
+use detsim_campaign::{OutputDirectory, shown};
 use detsim_record::Imported;
 use detsim_reports::rehearsal::{Content, Flaw};
 

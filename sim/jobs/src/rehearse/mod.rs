@@ -27,12 +27,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use detsim_campaign::criteria::{CAVEATS, STEP, WARNINGS};
-use detsim_campaign::demands::Gate;
 use detsim_campaign::library::cluster;
-use detsim_campaign::paths::shown;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{About, Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_campaign::{
+    About, Campaign, Choice, Conclusion, Context, Gate, Seeds, Usage, interrupt, shown,
+};
 use detsim_deployment::{Deployment, Request, Topic};
 use detsim_record::Verdict;
 use detsim_record::words::and;

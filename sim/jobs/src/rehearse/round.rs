@@ -4,12 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim::language::value::show_duration;
 use detsim_campaign::criteria::STEP;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::paths::shown;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Series, Usage, header, interrupt};
+use detsim_campaign::{
+    Campaign, Choice, Context, Loaded, Seeds, Series, Usage, header, interrupt, run_in, shown,
+};
 use detsim_deployment::{Guess, Topic};
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};

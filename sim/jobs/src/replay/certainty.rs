@@ -8,11 +8,8 @@ use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::Value;
 use detsim::seed::RandomSource;
-use detsim_campaign::job::{Job, run_within};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::progress::Goal;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Context, Usage, interrupt};
+use detsim_campaign::job::run_within;
+use detsim_campaign::{Choice, Context, Goal, Job, Loaded, Usage, interrupt};
 use detsim_record::{Certainty, Finding, RunRecord};
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.

@@ -5,8 +5,8 @@ use std::path::Path;
 use detsim::language::Script;
 use detsim::run::planned_seed;
 use detsim::trace::first_difference;
-use detsim_campaign::job::{Job, Keep, run_one};
-use detsim_campaign::{Context, Named, Usage};
+use detsim_campaign::job::run_one;
+use detsim_campaign::{Context, Job, Keep, Named, Usage};
 use detsim_record::RunRecord;
 
 use super::{Source, is_record, read_record};

@@ -10,13 +10,10 @@ mod original;
 use std::path::{Path, PathBuf};
 
 use detsim::run::planned_seed;
-use detsim_campaign::bundle;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::job::{Job, Keep, run_one};
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::{is_bundle, shown};
-use detsim_campaign::progress::Goal;
-use detsim_campaign::worlds::{Choice, LOOP};
+use detsim_campaign::job::run_one;
+use detsim_campaign::paths::is_bundle;
+use detsim_campaign::worlds::LOOP;
+use detsim_campaign::{Choice, Gate, Goal, Job, Keep, OutputDirectory, bundle, shown};
 use detsim_campaign::{Context, Named, Usage, binary, evidence, header, inside, interrupt};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;

@@ -1,7 +1,7 @@
 //! Scenarios that demonstrate a failure with `expect finding`. They pass when the failure occurs,
 //! and `passed` alone would hide it. Each therefore gets an HTML report and a paragraph.
 
-use detsim_campaign::library::Loaded;
+use detsim_campaign::Loaded;
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
 

@@ -2,11 +2,9 @@
 //! full traces, to show the first event that differs.
 
 use detsim::trace::first_difference;
-use detsim_campaign::job::{Job, Keep};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{About, Campaign, Context, Usage};
+use detsim_campaign::{
+    About, Campaign, Choice, Context, Job, Keep, Loaded, OutputDirectory, Usage,
+};
 use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_results::run_summary::RunSummary;

@@ -6,14 +6,11 @@ mod results;
 
 use std::time::Duration;
 
-use detsim_campaign::demands::{Demands, Gate};
-use detsim_campaign::job::{self, Job, Keep};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::paths::shown;
 use detsim_campaign::progress::rough_duration;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Context, Series, Usage, inside};
+use detsim_campaign::{
+    Campaign, Choice, Context, Demands, Gate, Job, Keep, Loaded, Seeds, Series, Usage, inside, job,
+    shown,
+};
 use detsim_record::RunRecord;
 use detsim_record::words::counted;
 

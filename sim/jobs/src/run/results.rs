@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim::requests;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Campaign, Conclusion, Context, interrupt};
+use detsim_campaign::{Campaign, Choice, Conclusion, Context, Loaded, interrupt};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;

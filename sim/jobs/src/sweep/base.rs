@@ -7,10 +7,7 @@ use std::collections::BTreeSet;
 
 use detsim::language::value::Value;
 use detsim::run::Options;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Context, Usage, interrupt};
+use detsim_campaign::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 
 /// A known defect must show again with the first number of so many other seeds on the patched

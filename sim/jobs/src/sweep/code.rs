@@ -7,9 +7,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use detsim::capability::Capability;
-use detsim_campaign::paths::shown;
-use detsim_campaign::worlds::{Choice, named};
-use detsim_campaign::{About, Usage};
+use detsim_campaign::worlds::named;
+use detsim_campaign::{About, Choice, Usage, shown};
 use detsim_results::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 

@@ -24,15 +24,14 @@ use detsim::swarm::goals;
 use detsim::swarm::profiles::Subject;
 use detsim::swarm::states::{STATES, overlaps};
 use detsim_campaign::criteria::failing_on;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::job::{Job, Keep, run_in};
-use detsim_campaign::library::{Form, Loaded};
-use detsim_campaign::paths::shown;
-use detsim_campaign::progress::{Goal, rough_duration};
-use detsim_campaign::seeds::Seeds;
+use detsim_campaign::library::Form;
+use detsim_campaign::progress::rough_duration;
 use detsim_campaign::seeds::shard::Shard;
-use detsim_campaign::worlds::{Choice, WorldKind};
-use detsim_campaign::{Campaign, Conclusion, Context, Usage, interrupt};
+use detsim_campaign::worlds::WorldKind;
+use detsim_campaign::{
+    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, Seeds, Usage, interrupt,
+    run_in, shown,
+};
 use detsim_record::words::counted;
 use detsim_record::{Ending, Finding, Rule, RunRecord, Verdict};
 use detsim_reports::obligations::Counts;

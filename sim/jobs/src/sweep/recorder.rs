@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use detsim_campaign::output_directory::{OutputDirectory, SavedRuns};
-use detsim_campaign::paths::shown;
-use detsim_campaign::worlds::{Choice, WorldKind};
-use detsim_campaign::{Campaign, Context, Usage, header, interrupt};
+use detsim_campaign::output_directory::SavedRuns;
+use detsim_campaign::worlds::WorldKind;
+use detsim_campaign::{
+    Campaign, Choice, Context, OutputDirectory, Usage, header, interrupt, shown,
+};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::sweep::code::{PROFILE, profile};
 use detsim_reports::sweep::results::{Results, SeedResult};

@@ -11,14 +11,10 @@ use std::path::{Path, PathBuf};
 
 use detsim::disk::digest;
 use detsim::run::planned_seed;
-use detsim_campaign::demands::Demands;
-use detsim_campaign::library::Loaded;
 use detsim_campaign::library::cluster::CAVEAT;
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
-use detsim_campaign::{About, Campaign, Usage, binary};
+use detsim_campaign::{About, Campaign, Demands, Loaded, OutputDirectory, Usage, binary, shown};
 use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};

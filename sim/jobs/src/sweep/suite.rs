@@ -5,13 +5,11 @@ use std::sync::Mutex;
 
 use detsim::run::planned_seed;
 use detsim::swarm::{Drawn, Swarm};
-use detsim_campaign::demands::Demands;
-use detsim_campaign::job::{Job, baseline, draw_with};
-use detsim_campaign::library::{Form, Loaded, cluster};
+use detsim_campaign::job::{baseline, draw_with};
+use detsim_campaign::library::{Form, cluster};
 use detsim_campaign::paths::tidy_path;
 use detsim_campaign::workers::lock;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Context, Usage};
+use detsim_campaign::{Choice, Context, Demands, Job, Loaded, Usage};
 use detsim_record::{Policy, Verdict};
 
 use super::base::Base;

@@ -50,7 +50,7 @@ impl Demands {
         let names: BTreeSet<_> = names.into_iter().map(|name| tidy_path(name)).collect();
         if let Some(name) = criteria.given(UNTESTED).find(|it| !names.contains(&tidy_path(it))) {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
-            return Err(Usage(format!("--accept: `{name}` is not among the scenarios{meant}")));
+            return Err(Usage(format!("--accept untested=: `{name}` is not among the selected scenarios{meant}")));
         }
         Ok(Demands {
             is_strict: criteria.fails_on(CAVEATS),
@@ -90,8 +90,8 @@ impl Demands {
     pub fn admit(&self, other: &Demands) -> Result<(), Usage> {
         if let Some(option) = other.judged_with.difference(&self.judged_with).next() {
             return Err(Usage(format!(
-                "the shards ran without `{option}`, which takes effect while a run is judged. Run \
-                 them again with it, or merge without it"
+                "the shards ran without `{option}`, and it cannot be applied to their results \
+                 afterwards. Run the shards again with that option, or merge without it"
             )));
         }
         Ok(())
@@ -122,7 +122,7 @@ impl Demands {
                 overrule(run, REMARK, format!("Nothing failed, but {remarks}."));
                 run.command.extend((!run.command.is_empty()).then_some(" --fail-on remarks"));
             } else if !has_any_run {
-                overrule(run, UNTESTED, format!("{what}. Nothing else ran."));
+                overrule(run, UNTESTED, format!("{what}. No other run tested anything either."));
             } else if !tested.contains(&run.scenario)
                 && !self.excused.contains(&tidy_path(&run.scenario))
                 && let Some(advice) = advice(&run.scenario)
@@ -138,7 +138,7 @@ fn shortfall(run: &RunSummary) -> Option<String> {
     let defects = || Vec::from_iter(run.defects.iter().map(|it| it.name.as_str())).join(", ");
     Some(match run.verdict {
         Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
-        Verdict::Accepted => format!("The run hit a known defect that is accepted: {}", defects()),
+        Verdict::Accepted => format!("The run hit an accepted known bug of etcd: {}", defects()),
         _ if !run.remarks.is_empty() => format!("Nothing failed, but {}", run.remarks.join("; ")),
         _ if run.is_vacuous => "The run checked nothing".to_owned(),
         _ => return None,

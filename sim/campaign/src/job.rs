@@ -230,8 +230,8 @@ fn execute<T: Default>(
         job.scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
     if is_unmarked && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
         record.verdict = Verdict::Undecided;
-        record.reason = "this plan has no `check` line, and is too old to show whether it was cut \
-                         short. If it is complete, add `check all`"
+        record.reason = "this plan has no `check` line, and its format is too old to show whether the file \
+             was truncated. If the file is complete, add `check all`"
             .to_owned();
     }
     record.recorded_by = Some(binary::build());
@@ -248,8 +248,9 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
     let files = header::files(&scenario.story).zip(record.evidence.files.as_deref());
     let changed = files.filter(|(then, now)| then != now).map(|(then, now)| {
         format!(
-            "the applications have read other files ({now}) than when the plan was recorded \
-             ({then}); a bundle can carry the files"
+            "the files that the applications read ({now}) differ from those that they read when \
+             the plan was recorded ({then}); to carry the original files, use `--bundle` with \
+             `--with-files`"
         )
     });
     choice.replacement.iter().cloned().chain(changed).collect()

@@ -30,8 +30,8 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     // The checkers take up to half as much again as the history.
     (free < used / 2).then(|| {
         format!(
-            "detsim uses {used_mb} MB of memory, and only {free_mb} MB are left: run it for less \
-             time, at a lower rate, or with fewer --jobs"
+            "detsim uses {used_mb} MB of memory, and only {free_mb} MB are left: shorten the \
+             scenario, lower its request rate, or use fewer --jobs"
         )
     })
 }

@@ -23,8 +23,8 @@ use crate::{Usage, header};
 const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 
 /// The comment in a scenario whose shrinking ran out of time.
-const UNFINISHED: &str = "Shrinking is unfinished, so the failure may not need all of that. To \
-                          continue, give this file to `detsim shrink`.";
+const UNFINISHED: &str = "Shrinking is unfinished, so a smaller scenario may fail too. To continue, give this file \
+     to `detsim shrink`.";
 
 /// Shrinks a failing run within a budget of CPU time. Its world must be deterministic.
 ///
@@ -70,7 +70,7 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     comments.extend(is_unfinished.then(|| UNFINISHED.to_owned()));
     if record.verdict == Verdict::Unmet {
         comments
-            .push("Shrinking kept all lines that the unmet expectation may depend on.".to_owned());
+            .push("Shrinking kept all lines that the failed expectation may depend on.".to_owned());
     }
     let mut script = script.clone();
     let comments = comments

@@ -92,9 +92,10 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
                 "the command also uses that file for something else".to_owned()
             }
             _ if is_stream(file) => continue,
-            Some(false) => format!("it exists, and is no {kind}"),
+            Some(false) => format!("the file exists, and is not a {kind}"),
             Some(true) if others.iter().any(|other| is_of_kind(other) == Some(true)) => {
-                format!("it is a {kind}, as the input is, and may have been meant as an input too")
+                format!("the file is a {kind}, like the command's input, so you may have meant it \
+                     as an input too")
             }
             _ => continue,
         };

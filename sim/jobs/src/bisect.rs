@@ -188,7 +188,7 @@ impl<'a> Tester<'a> {
                 (Some(false), format!("passes   {} of {runs}{why}", build.passed))
             }
             (_, Some(why)) => (None, format!("unknown  {why}")),
-            _ => (None, format!("unknown  {runs} passed, but {needed} must: give more --seeds")),
+            _ => (None, format!("unknown  {runs} passed, but {needed} are needed: give more --seeds")),
         };
         let Build { runs, passed, .. } = *build;
         let findings = build.findings.clone();
@@ -257,7 +257,8 @@ pub fn bisect(
     }
     let (finding, needed) = tester.calibrate(&mut ends)?;
     context.monitor.announce(&format!(
-        "Looking for {finding}. At its failure rate, a build must pass {needed} runs."
+        "Looking for {finding}. At its failure rate, a build must pass {needed} runs to count \
+         as passing."
     ));
     let mut avoided = BTreeMap::new();
     let mut fails = |build: &mut Build| {
@@ -314,7 +315,8 @@ fn expand(argument: &str) -> Result<Vec<String>, Usage> {
                 .collect())
         }
         _ => Err(Usage(format!(
-            "expected rising patches of one minor version like `3.5.0..3.5.16`, found `{argument}`"
+            "expected a rising range of patch releases of one minor version, like \
+             `3.5.0..3.5.16`; found `{argument}`"
         ))),
     }
 }

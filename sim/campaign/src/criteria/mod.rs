@@ -222,5 +222,5 @@ pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
         return Ok(());
     }
     let meant = did_you_mean(name, known());
-    Err(Usage(format!("{location}: no known defect is named `{name}`{meant}")))
+    Err(Usage(format!("{location}: no known bug of etcd is named `{name}`{meant}")))
 }

@@ -127,7 +127,7 @@ impl Mutes {
             let failure = failures.iter().find(|it| names.iter().any(|name| name == it.name));
             let what = match failure.map(|it| it.state) {
                 Some(FailureStatus::Resolved) => {
-                    "is resolved, so this line no longer mutes it. You can remove the line"
+                    "is resolved, so this line no longer mutes anything. You can remove the line"
                         .to_owned()
                 }
                 Some(FailureStatus::Untested) => {
@@ -141,7 +141,7 @@ impl Mutes {
                     let begun = names.clone().find(|it| it.starts_with(name.as_str()));
                     let meant = nearest(name, names).or(begun.map(str::to_owned));
                     let meant = meant.map(|it| format!("; did you mean `{it}`?"));
-                    format!("matches no failure of any recorded night{}", meant.unwrap_or_default())
+                    format!("matches no failure of any nightly run in the archive{}", meant.unwrap_or_default())
                 }
             };
             Some(format!("{place}: `{name}` {what}"))

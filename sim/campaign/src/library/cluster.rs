@@ -63,7 +63,8 @@ pub fn ignored(named: &[String]) -> Vec<String> {
 pub fn read(request: Request) -> Result<Deployment, Usage> {
     let now_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
     Deployment::read(&Request { now_s, ..request })
-        .map_err(|it| Usage(format!("{it}\nThere is a way in for any launcher. {RUNNING}")))
+        .map_err(|it| Usage(format!("{it}\nIf detsim cannot read the files that start your etcd, it can read a running \
+             member instead. {RUNNING}")))
 }
 
 /// The scenario of the cluster that some files describe. Each seed generates another script for it.

@@ -111,7 +111,8 @@ impl OutputDirectory {
         let newest = || Some(location.join(newest(&location)?.to_string()));
         match named.map(Path::to_owned).or_else(newest) {
             Some(directory) => OutputDirectory::of(directory, Origin::Found),
-            None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&location)))),
+            None => Err(Usage(format!("--resume: nothing to resume in {}; use `--out` to name the directory of the \
+                 sweep", shown(&location)))),
         }
     }
 

@@ -105,12 +105,12 @@ fn print(done: &Enumerated) {
     println!("{} of {tried} passed, {rate:.digits$} per second", tally.passed);
     let all = counted(done.points, "points");
     if interrupt::is_requested() {
-        println!("interrupted: the scenario has {all}");
+        println!("interrupted before all {all} of the scenario were tried");
     } else if runs.len() < done.points {
         println!("the budget left {} of {all} untried", done.points - runs.len());
     }
     if done.healed > 0 {
-        let why = "the script had healed all faults by then";
+        let why = "the scenario had already healed all faults, which disarms a crash point";
         println!("{} of the crash points had no effect: {why}", done.healed);
     }
     if let Some(worst) = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations))

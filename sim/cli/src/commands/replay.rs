@@ -129,7 +129,8 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
         let seed = command.seed.map_or("N".to_owned(), |seed| seed.to_string());
         let example = context.command(&["replay", "swarm", "--seed", &seed], &[]);
         return Err(Usage(format!(
-            "name a scenario or a file to replay. For a seed of a sweep or a night, run `{example}`"
+            "name a scenario or a file to replay. For a seed of a sweep or a nightly run, use \
+             `{example}`"
         )));
     };
     let source = &Source { name, seed: command.seed, is_trusted: command.yes };

@@ -20,8 +20,8 @@ const ACCIDENTS: [(&str, &str); 4] = [
     ),
     (
         "partition/leader-isolated",
-        "A partition: the leader is cut off. The others must elect a new one, and the old one \
-         must answer no linearizable read.",
+        "A partition: the leader is isolated. The others must elect a new leader, and the old \
+         leader must answer no linearizable read.",
     ),
     (
         "disaster/kube-watchers",

@@ -61,7 +61,8 @@ impl Preload {
                 Ok(format!("preload file={}", Value::Text(file.display().to_string())))
             }
             Preload::Snapshot(file) => Err(Usage(format!(
-                "--preload: expected a size like `100MB`, but there is no file {} either",
+                "--preload: expected a size like `100MB` or a snapshot file, but there is no \
+                 file {}",
                 shown(file)
             ))),
         }
@@ -96,7 +97,7 @@ impl Cluster {
         let mut zones = Vec::<(String, Vec<String>)>::new();
         for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
             if zones.iter().any(|(known, _)| known == zone) {
-                return Err(Usage(format!("--zones: there are two zones `{zone}`")));
+                return Err(Usage(format!("--zones: the zone `{zone}` is named twice; name each zone once")));
             }
             let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
             zones.push((zone.clone(), names.collect()));
@@ -196,7 +197,7 @@ fn distances(
             )));
         };
         let side =
-            |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));
+            |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones")));
         distances.push(([side(one)?, side(other)?], *takes));
     }
     let Some(takes) = options.rtt_of(&Distance::Others) else { return Ok(distances) };

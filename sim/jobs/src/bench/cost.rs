@@ -65,7 +65,8 @@ pub(super) fn warning(seconds: f64) -> Option<String> {
         _ => format!("{:.0} h", seconds / 3_600.0),
     };
     Some(format!(
-        "This will take roughly {time} of CPU time. Fewer --seeds or a shorter --time take less."
+        "This will take roughly {time} of CPU time. To reduce that, use fewer --seeds or a \
+         shorter --time."
     ))
 }
 

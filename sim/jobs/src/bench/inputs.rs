@@ -19,8 +19,8 @@ const FIO: &str =
     "run the fio command that `detsim bench disk` prints, and give its result to --disk";
 const PING: &str = "give the times of `ping` to --rtt";
 const BENCHMARK: &str = "give the number of cores and the output of etcd's `benchmark` to --cores";
-const ACCURACY: &str = "Even with the right inputs, allow for an error of a quarter in a median, and \
-                        of a half in a p99 or a rate.";
+const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and of up to 50% in \
+     a p99 or a rate.";
 
 /// Something that the model needs to know.
 #[derive(Default)]
@@ -68,7 +68,8 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
         }
         notes.extend(ranges.iter().map(|(measurement, ranges)| {
             format!(
-                "The answer can change by more than a quarter with {}. To settle that, {measurement}.",
+                "The result can change by more than a quarter with {}. To remove that \
+                 uncertainty, {measurement}.",
                 ranges.join(", or with ")
             )
         }));
@@ -225,8 +226,8 @@ fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
     let requests = counted(disk.sync_requests() as usize, "requests");
     disk.iops.map(|_| {
         format!(
-            "Disks are assumed to throttle {how} (`--disk throttle=`), and a sync to take \
-             {requests} (`requests-per-sync=`)."
+            "Disks are assumed to throttle {how} (`--disk throttle=`). Each sync is assumed to \
+             count as {requests} (`requests-per-sync=`)."
         )
     })
 }

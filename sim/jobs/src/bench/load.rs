@@ -123,9 +123,9 @@ impl Load {
 
     /// What a reader must know about this load.
     pub fn note(&self) -> Option<String> {
-        let note = "`check-perf-*` has the requests and the criteria of `etcdctl check perf`, but \
-                    not etcdctl's own limits: its rate limiter and its CPU can fail the real check \
-                    on a cluster that passes here.";
+        let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies the \
+             same criteria. The real check can still fail on a cluster that passes here, \
+             because it is also limited by etcdctl's own rate limiter and CPU.";
         self.is_check_perf.then(|| note.to_owned())
     }
 
@@ -218,7 +218,7 @@ impl Setup {
             Some(name) => {
                 let zone = cluster.zones.iter().find(|zone| zone.0 == *name);
                 vec![Some(
-                    zone.ok_or_else(|| Usage(format!("--leader: there is no zone `{name}`")))?,
+                    zone.ok_or_else(|| Usage(format!("--leader: there is no zone `{name}`; name one of the zones of --zones")))?,
                 )]
             }
             None if cluster.is_unequal || cluster.is_spread && is_member => {

@@ -39,8 +39,9 @@ impl Processor {
     }
 }
 
-const NEEDS: &str = "--cores: a file needs `--server`, and the closed loop that `benchmark` has run, \
-                     such as `--load clients=100,reads=0%`. Otherwise give a speed, such as `150%`";
+const NEEDS: &str = "--cores: to fit the speed to the output of etcd's `benchmark`, add `--server`, and \
+     describe the load of that benchmark, as with `--load clients=100,reads=0%`. Otherwise give \
+     a speed, such as `150%`";
 
 /// A real run, and the speed that explains it best.
 pub(super) struct Fit {
@@ -118,7 +119,7 @@ fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let record = run_in(&choice, &variant::with_usual_disk(scenario, &choice)?, 1);
     let figures = Run::of(1, &measurement(&record.history)).figures;
     let rate = figures.get(FIGURES[0].1).copied().flatten().filter(|rate| *rate > 0.0);
-    rate.ok_or_else(|| Usage("--cores: the simulated cluster has served no request".to_owned()))
+    rate.ok_or_else(|| Usage("--cores: cannot fit the speed, because the simulated cluster served no request".to_owned()))
 }
 
 /// The values of [`FIGURES`] in the output of `benchmark`.
@@ -126,7 +127,8 @@ fn read(file: &Path) -> Result<Vec<f64>, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&bytes);
     if text.contains("Error distribution") {
-        return Err("some of its requests have failed, so it does not show the speed".to_owned());
+        return Err("some requests of that benchmark failed, so it does not show the speed of the \
+             processor; use a run without errors".to_owned());
     }
     let figure = |(label, .., factor): &(&str, &str, &str, f64)| {
         let values = text.lines().filter_map(|line| line.trim_start().strip_prefix(label));

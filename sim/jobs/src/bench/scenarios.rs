@@ -93,7 +93,8 @@ impl Options {
             }
             [] => context.library().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
-                "a scenario describes its own cluster and load: change it, or use --variant".into(),
+                "a scenario describes its own cluster and load, so options cannot describe them \
+                 too: edit the scenario, or use --variant".into(),
             )),
             named => context.library().select(named),
         };
@@ -168,8 +169,8 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
     let text = std::fs::read_to_string(file).in_file(file).about("--baseline")?;
     if text.is_empty() {
-        let why = "it is empty. A shell empties the file after `>` before detsim can read it, so \
-                   send the new figures to another file";
+        let why = "the file is empty. A shell empties the file after `>` before detsim can read it, \
+             so send the new figures to another file";
         return Err(wrong(why.to_owned()));
     }
     let stored = report::read_baseline(&text).map_err(wrong)?;
@@ -178,7 +179,7 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
             stored.iter().filter(|it| it.scenario == now.scenario && it.variant == now.variant);
         // A new release is held against the old one.
         let found = alike.min_by_key(|it| it.server != now.server).cloned();
-        found.ok_or_else(|| wrong(format!("it has no figures of {}", now.name())))
+        found.ok_or_else(|| wrong(format!("the baseline has no figures of {}; save a new one with `--json`", now.name())))
     };
     subjects.iter().map(counterpart).collect()
 }
@@ -214,7 +215,8 @@ fn run_case(case: &Case, seed: u64) -> Done {
             Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
             None => Some((
                 Verdict::Undecided,
-                "A ramp in a `repeat` has no saturation point.".to_owned(),
+                "The saturation point is unknown, because the ramp is inside a `repeat`. Move \
+                 it outside.".to_owned(),
             )),
         }
     });
@@ -384,7 +386,8 @@ fn measure(
         if (1..case.placed.len()).contains(&runs.len()) {
             let zones = case.placed.len();
             subject.note(format!(
-                "The leader's zone matters here. Use {zones} seeds to try each, or --leader."
+                "The leader's zone matters here. Use {zones} seeds to try each zone, or choose \
+                 one with --leader."
             ));
         }
     }

@@ -193,7 +193,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let scripted = ScriptOperations::of(&whole);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
     if let (Operations::Only(at), true) = (options.at, points.is_empty()) {
-        return Err(Usage(format!("--at: there is no disk operation {at}")));
+        return Err(Usage(format!("--at: there is no disk operation {at} in the selected members; choose a lower number")));
     }
 
     let campaign = Campaign::open(context, "enumerate", gate)?;

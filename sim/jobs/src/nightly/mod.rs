@@ -126,7 +126,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let last = options.count.map(|count| first.saturating_add(count.get() - 1));
     let seeds = options.sweep.seeds.unwrap_or(Seeds { first, last });
     if seeds.first < first {
-        night.limits.push(format!("earlier nights have already reached seed {}", first - 1));
+        night.limits.push(format!("earlier nightly runs have already reached seed {}", first - 1));
     }
     night.remarks.clone_from(&suite.ignored);
     night.first_seed = seeds.first;
@@ -193,8 +193,8 @@ pub(crate) fn merge(
         night.next_seed = night.next_seed.max(before.next_seed);
     } else if next_night(&earlier).number != night.number {
         return Err(Usage(format!(
-            "these are shards of night {}, but the archive in {} expects night {}: give the shards \
-             and `merge` the same archive",
+            "these are shards of nightly run {}, but the archive in {} expects nightly run {}: \
+             give the shards and `merge` the same archive",
             night.number,
             shown(&options.directory),
             next_night(&earlier).number
@@ -211,7 +211,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
     for directory in directories {
         let part = std::fs::read(directory.join(SHARD)).unwrap_or_default();
         let Ok(Shard { night: mut part, directory: named }) = serde_json::from_slice(&part) else {
-            gaps.push(format!("{} was cut short", shown(directory)));
+            gaps.push(format!("the shard in {} did not finish", shown(directory)));
             continue;
         };
         for failure in part.failures.values_mut() {
@@ -237,7 +237,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
         night.is_blind |= part.is_blind;
         night.found_defect = part.found_defect.max(night.found_defect.clone());
     }
-    let night = joined.ok_or_else(|| Usage(format!("no shard has a readable {SHARD}")))?;
+    let night = joined.ok_or_else(|| Usage(format!("no shard has a readable {SHARD}, so none has finished; run the shards again")))?;
     Ok(Night { gaps, ..night })
 }
 
@@ -271,7 +271,8 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
             night.is_blind = !interrupt::is_requested();
         }
     } else if suite.generates {
-        let what = "the harness did not test itself: that needs a build with `--features planted`";
+        let what = "detsim did not test itself with a planted bug, because that needs a build with \
+             `--features planted`";
         night.limits.push(what.to_owned());
     }
     Ok(())

@@ -179,7 +179,8 @@ fn regression(
         causes.push("something changed that detsim does not record, such as an application".into());
     }
     let explanation = format!(
-        "Performance is worse than in night {baseline}: {}. The first bad night was {}, when {}.",
+        "Performance is worse than in nightly run {baseline}: {}. It first became worse in \
+         nightly run {}, when {}.",
         and(worse.iter().map(|change| describe_change(change)).collect()),
         bad.0,
         causes.join("; ")

@@ -39,7 +39,8 @@ pub fn retry(
         }
         let Some(scripts) = scripts(context, suite, known.failure, recorder) else { continue };
         let Some(last) = scripts.last() else {
-            night.remarks.push(format!("this build cannot replay {}", known.name));
+            night.remarks.push(format!("the earlier failure {} was not retried, because this build of detsim cannot \
+                 read its scenario", known.name));
             continue;
         };
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();

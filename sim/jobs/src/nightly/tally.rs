@@ -89,7 +89,7 @@ pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
     let has_a_test = |other: &&Night| other.tests.keys().any(|test| night.tests.contains_key(test));
     let last = earlier.iter().rfind(has_a_test)?;
     let change = night.environment.as_ref()?.change_since(last.environment.as_ref()?)?;
-    Some(format!("the servers have changed since night {}: {change}", last.number))
+    Some(format!("the servers have changed since nightly run {}: {change}", last.number))
 }
 
 /// The failures of a sweep, by name.

@@ -57,7 +57,7 @@ fn require_defects() -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
         Ok(())
     } else {
-        Err(Usage(format!("this build has no planted defects; run `{COMMAND}`")))
+        Err(Usage(format!("this build has no planted bugs; run `{COMMAND}`")))
     }
 }
 
@@ -133,11 +133,11 @@ pub fn shrink(
             lines[lines.len() - 1],
             seconds[seconds.len() - 1],
             ingredients,
-            if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
+            if is_silent { "" } else { "; FAILS WITHOUT ITS BUG" }
         ));
     }
     context.monitor.announce(&format!(
-        "median of {}: {} lines after {} s; {strays} failed without the defect",
+        "median of {}: {} lines after {} s; {strays} failed without the bug",
         lines.len(),
         median(&mut lines),
         median(&mut seconds)
@@ -202,7 +202,7 @@ fn chosen(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> 
 /// The defects that a scenario plants.
 fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
     let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
-    planted.ok_or_else(|| Usage(format!("{} plants no defect", scenario.name)))
+    planted.ok_or_else(|| Usage(format!("{} plants no bug: it lacks the line `option planted=NAME`", scenario.name)))
 }
 
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
@@ -220,8 +220,8 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
             Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
         }
         _ => Err(Usage(format!(
-            "the header comment of {} does not say `Mechanism: same.` or `Mechanism: analogue, \
-             REASON.`, `Seen by: CHECKERS.` and `Within: N seeds.`",
+            "the header comment of {} must contain three sentences: `Mechanism: same.` (or \
+             `Mechanism: analogue, REASON.`), `Seen by: CHECKERS.` and `Within: N seeds.`",
             scenario.name
         ))),
     }
@@ -279,7 +279,7 @@ fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
             line.to_owned()
         }
     };
-    changed(scenario, format!("{} without its defect", scenario.name), whole)
+    changed(scenario, format!("{} without its bug", scenario.name), whole)
 }
 
 fn changed(

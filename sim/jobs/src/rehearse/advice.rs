@@ -54,7 +54,8 @@ const HAZARDS: [Hazard; 8] = [
         Member::is_on,
         Step::FirstStart,
         true,
-        "Each start evicts all other members.",
+        "With force-new-cluster, each start of this member removes all other members from the \
+         cluster.",
     ),
     (
         "unsafe-no-fsync",
@@ -68,7 +69,7 @@ const HAZARDS: [Hazard; 8] = [
         is_off,
         Step::Replacement,
         false,
-        "etcd accepts a change of members that costs the quorum.",
+        "etcd then accepts a membership change that makes the cluster lose its quorum.",
     ),
     ("max-wals", is_off, Step::Quota, false, "etcd deletes no WAL file, so the disk fills."),
     ("max-snapshots", is_off, Step::Quota, false, "etcd deletes no snapshot file."),
@@ -84,7 +85,7 @@ const HAZARDS: [Hazard; 8] = [
         |it, flag| number(it, flag, 0) > 1_000_000,
         Step::FullRestart,
         false,
-        "etcd keeps so many entries in memory, and reads them at each start.",
+        "etcd keeps up to that many Raft entries in memory, and reads them all at each start.",
     ),
 ];
 
@@ -141,7 +142,7 @@ impl Subject<'_> {
             Step::FirstStart => all.extend(self.newer_patch()),
             Step::LeaderLoss if self.size().is_multiple_of(2) => {
                 let why = format!(
-                    "{} members survive no more losses than {}.",
+                    "A cluster of {} members survives no more failed members than one of {}.",
                     self.size(),
                     self.size() - 1
                 );
@@ -294,19 +295,21 @@ impl Subject<'_> {
                 format!("{file} is the first to expire, in {}.", counted(days, "days"))
             }
             Step::SecondCluster if observed.has_marker.is_none() => {
-                "The cluster did not serve again by \
-                itself. Recover it from a remaining member, as the step lost-quorum does."
+                "The cluster did not serve again by itself. Recover it from a remaining member, \
+                 as the step lost-quorum does."
                     .to_owned()
             }
             Step::SecondCluster => "The emptied members rejoined, and served the old data.".into(),
             Step::LostQuorum => format!(
-                "If the quorum is lost for good, choose the survivor with the highest Raft index \
-                 in `etcdctl endpoint status`, and stop all. Start it once with force-new-cluster, \
-                 which drops the writes that it lacks. For each other member, {JOIN}."
+                "If the quorum is lost for good, choose the survivor with the highest Raft \
+                 index in `etcdctl endpoint status`, and stop all members. Start the survivor \
+                 once with force-new-cluster; the writes that it lacks are lost. For each other \
+                 member, {JOIN}."
             ),
             Step::Defragmentation if observed.has_marker == Some(false) => format!(
-                "Run `etcdctl move-leader` before you defragment the leader: a lock was lost \
-                 without that, and kept with it. A full database takes {} s or more.",
+                "Run `etcdctl move-leader` before you defragment the leader: a client lost its \
+                 lock without that command, and kept the lock with it. Defragmenting a full \
+                 database takes {} s or more.",
                 self.time_to_copy().as_secs()
             ),
             _ => return None,
@@ -467,7 +470,7 @@ impl Subject<'_> {
             defects::of_releases(&[release]).into_iter().filter_map(|it| it.fixed_after(release));
         let fixes: Vec<Release> = fixes.filter(|it| it.minor == release.minor).collect();
         let why = format!(
-            "It fixes {} of {release}. One seed seldom meets them.",
+            "That release fixes {} of {release}. A rehearsal with one seed seldom triggers them.",
             counted(fixes.len(), "known defects")
         );
         Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
@@ -477,11 +480,12 @@ impl Subject<'_> {
         let quota = quota(&self.understood()[0]);
         let mut risks = backup.risks();
         if backup.content.size_bytes > quota / 10 * 9 {
-            risks.push(format!("It fills over 90 % of the quota of {}.", show_size(quota)));
+            risks.push(format!("The backup fills over 90 % of the quota of {}.", show_size(quota)));
         }
 
-        let no_access = "It has authentication enabled, and members take no client certificates. So its \
-                         keys were not counted, and no request was sent.";
+        let no_access = "The backup has authentication enabled, and the members accept no client \
+             certificates. detsim could therefore not log in, count its keys or send any \
+             request.";
         risks.extend((!self.can_log_in()).then(|| no_access.to_owned()));
         risks
     }

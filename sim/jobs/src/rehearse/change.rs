@@ -144,8 +144,9 @@ impl Change {
         if !self.before.is_empty() {
             steps.push(
                 "Keep the old URLs, and restart each member so that it also accepts the new \
-                 certificates: add their authority to peer-trusted-ca-file, or add the new \
-                 `peer-` flags if it has none. Let it accept the old ones until the end."
+                 certificates: add their certificate authority to peer-trusted-ca-file, or add \
+                 the new `peer-` flags if the member has none. Keep accepting the old \
+                 certificates until the last step."
                     .to_owned(),
             );
         }
@@ -168,7 +169,7 @@ impl Change {
                 ),
                 Kind::Restart => format!("restart it with {files}"),
             };
-            let order = if group.len() > 1 { ", each when the last is healthy" } else { "" };
+            let order = if group.len() > 1 { ", each after the previous one is healthy" } else { "" };
             steps.push(format!("For {names}{order}: {action}."));
         }
         if !self.after.is_empty() {

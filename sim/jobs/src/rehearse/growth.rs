@@ -119,7 +119,8 @@ impl<'a> Growth<'a> {
                 without.forecast()
             ),
             check: format!(
-                "If none does, set {RETENTION} to 1h. Answer with --load compacted-every=5m, or 0s."
+                "If no client compacts, set {RETENTION} to 1h. Tell detsim with --load \
+                 compacted-every=5m if one does, or with compacted-every=0s if none does."
             ),
         })
     }
@@ -175,8 +176,8 @@ impl<'a> Growth<'a> {
                 format!("Set {RETENTION} to {retention}, in the mode periodic."),
                 edits,
             );
-            let remedy = remedy.then("Clients can then no longer read or watch older revisions. If one of them compacts, \
-                 say so with --load compacted-every=TIME instead.");
+            let remedy = remedy.then("Clients can then no longer read or watch older revisions. If a client already \
+                 compacts the history, say so with --load compacted-every=TIME instead.");
             all.push(Concern {
                 why: format!("{} {}", self.retention(), self.forecast()),
                 is_fatal,

@@ -170,7 +170,7 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
     let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) else {
         return Ok(());
     };
-    Err(Usage(format!("`step={name}` is accepted, but the steps are `{}`", STEPS.join("`, `"))))
+    Err(Usage(format!("--accept: there is no step `{name}`; the steps are `{}`", STEPS.join("`, `"))))
 }
 
 /// Rehearses, and writes the report. The monitor first gets the cluster that was understood.
@@ -289,7 +289,7 @@ fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
     all.dedup_by(|later, first| later.subject() == first.subject());
     all.extend((!options.only.is_empty()).then(|| Unseen {
         what: "--only has left out the other steps.".to_owned(),
-        check: "Rehearse without it.".to_owned(),
+        check: "Rehearse without --only.".to_owned(),
     }));
     all
 }
@@ -386,7 +386,7 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
 fn withdraw_patch(decision: &mut Decision) {
     let edits = std::mem::take(&mut decision.patched).join(" ");
     if !edits.is_empty() {
-        decision.procedure.push(format!("This was rehearsed, and did not fix it: {edits}"));
+        decision.procedure.push(format!("This change was rehearsed, and did not fix the problem: {edits}"));
     }
 }
 
@@ -472,7 +472,7 @@ fn choice(
         }
         if !tool.is_file() {
             let tool = shown(&tool);
-            return Err(Usage(format!("a rehearsal restores snapshots with {tool}: install it")));
+            return Err(Usage(format!("a rehearsal restores snapshots with {tool}, but that file is missing: install it")));
         }
     }
     Ok(choice)

@@ -106,7 +106,7 @@ fn began(run: &RunRecord) -> Time {
 fn failure(run: &RunRecord) -> Option<String> {
     let Some(primary) = run.primary() else {
         return (!run.reason.is_empty())
-            .then(|| format!("The step could not be judged: {}.", run.reason));
+            .then(|| format!("The step has no verdict: {}.", run.reason));
     };
     if let Some(probe) = run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe)) {
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
@@ -119,7 +119,7 @@ fn failure(run: &RunRecord) -> Option<String> {
             Some("The deleted key did not come back.".to_owned())
         }
         (Some(Rule::ExpectReady), _) => {
-            Some(format!("{} did not come to serve clients.", culprits(run)))
+            Some(format!("{} did not begin to serve clients.", culprits(run)))
         }
         (_, diagnosis) => diagnosis.map(|it| cut(&without_faults(&it.sentence), 2 * QUOTED_MAX)),
     }

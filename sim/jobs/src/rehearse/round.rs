@@ -134,7 +134,7 @@ impl<'a> Round<'a> {
             other.concerns.retain(|concern| !(is_known && is_old(concern)));
             if is_known && other.concerns.is_empty() && other.row.outcome <= own.row.outcome {
                 other.allow();
-                other.row.seen.insert(0, "It goes no better with the old files.".to_owned());
+                other.row.seen.insert(0, "The step goes no better with the old files.".to_owned());
             }
         }
         Ok(())
@@ -296,7 +296,8 @@ impl<'a> Round<'a> {
         let excuse = (step == Step::Runbook && !summary.verdict.is_green())
             .then(|| observed.scripts.excuse(&self.subject));
         match (summary.verdict, excuse.flatten()) {
-            _ if is_open => return judged.say(Outcome::Undecided, "This run rests on a guess."),
+            _ if is_open => return judged.say(Outcome::Undecided, "The result is not reliable, because detsim had to guess a setting that this \
+                 step depends on."),
             (Verdict::Skipped | Verdict::Undecided, _) => return judged.worsen(Outcome::Undecided),
             (Verdict::Harness, _) => {
                 judged.verdict = Verdict::Harness;

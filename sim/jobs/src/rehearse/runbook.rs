@@ -48,7 +48,7 @@ impl Runbook {
         );
         (is_foreign && self.restore_script.is_some()).then(|| Guess {
             topic: Topic::Scripts,
-            what: format!("Scripts find a unit of systemd in place of {}.", launcher.words()),
+            what: format!("In the rehearsal, your scripts find a systemd unit in place of {}.", launcher.words()),
             settled_by: "Try your scripts on a test cluster.".to_owned(),
             values: String::new(),
         })

@@ -158,14 +158,14 @@ impl Scripts {
                 return None;
             }
             _ if has_passed => (
-                "Without them, clients see the revision go back.",
+                "Without these flags, clients see the revision go back after a restore.",
                 "Add --bump-revision and --mark-compacted to your restore.",
             ),
             Some(restore) if program(restore) == "etcdctl" && !subject.is_older_than(6, 0) => {
                 ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", "Restore with etcdutl.")
             }
             Some(restore) if subject.size() > 1 && !restore.line.contains("--initial-cluster") => (
-                "Without them, each member becomes a cluster of its own.",
+                "Without these flags, each restored member becomes a cluster of its own.",
                 "Restore with --name, --initial-cluster and --initial-advertise-peer-urls.",
             ),
             Some(restore)

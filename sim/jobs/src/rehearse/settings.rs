@@ -67,12 +67,13 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     let fate = match setting.source {
         Source::Flag if !is_known => format!("makes {version} exit"),
         Source::Flag | Source::Variable if member.file_path().is_some() && flag != CONFIG_FILE => {
-            "is ignored, as are all flags and variables beside a configuration file".to_owned()
+            "is ignored, because etcd ignores all flags and variables when it has a \
+             configuration file".to_owned()
         }
         // An empty value asks for the default.
         _ if setting.value.is_empty() => return None,
         Source::Variable if !is_known => format!("is ignored by {version}, which logs a warning"),
-        Source::Key if !is_known => format!("is ignored by {version} without a word"),
+        Source::Key if !is_known => format!("is silently ignored by {version}"),
         _ => unused(member, &flag)?.to_owned(),
     };
     let is_lost = member.file_path().is_some()
@@ -243,7 +244,7 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     let (replaced, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|it| it.is_fatal || it.successor.is_some());
     let mut remedy = Remedy::new(
-        "Replace the settings that etcd does not take.",
+        "Replace the settings that etcd does not accept.",
         replacements(deployment, &replaced),
     );
     let ended = replaced.iter().filter(|it| it.successor.is_none()).map(|it| it.setting.spelled());

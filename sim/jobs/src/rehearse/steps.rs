@@ -42,8 +42,8 @@ macro_rules! steps {
 
 steps! {
     FirstStart "first-start": "The cluster is created, and serves clients.",
-    Ageing "ageing": "The cluster is restored from a backup and takes Raft snapshots. In a cluster \
-        of three or more, a member is replaced. The other steps begin from there.",
+    Ageing "ageing": "The cluster is restored from a backup and takes Raft snapshots. In a cluster of three \
+         or more, a member is replaced. The other steps begin with this aged cluster.",
     AdvertisedUrls "advertised-urls": "Clients on another host dial each URL that a member \
         advertises.",
     Crash "crash": "The first member is killed, and its supervisor must restart it.",
@@ -55,10 +55,11 @@ steps! {
         timeouts.",
     SlowDisk "slow-disk": "The leader's disk stalls three times for 300 ms. That must cause no \
         election.",
-    Partition "partition": "A follower is cut off from its peers, and returns. That must cause no \
-        election, and no probe may restart it.",
-    DiskLoss "disk-loss": "The leader loses its disk, and is started again as it is configured. \
-        In a cluster of three or more, the only members that it then meets have missed a write.",
+    Partition "partition": "A follower is partitioned from its peers, and returns. That must cause no election, \
+         and no probe may restart the follower.",
+    DiskLoss "disk-loss": "The leader loses its disk, and is started again as it is configured. In a cluster of \
+         three or more, the only other members that are running at that time have missed a \
+         write.",
     Replacement "replacement": "The first member is removed, added again, and started with an \
         empty disk as it is configured.",
     SecondCluster "second-cluster": "A second cluster is created from the same files, on empty \
@@ -69,12 +70,12 @@ steps! {
         defragments each member, and disarms the alarm. No probe may restart a member for the alarm.",
     Defragmentation "defragmentation": "The members are defragmented one by one, under load. \
         A lock must outlast a long defragmentation of a member that has handed over the leadership.",
-    Expiry "expiry": "All certificates expire. Open connections go on, but a member restarts and \
-        stays out. Then the files are renewed, without a restart.",
+    Expiry "expiry": "All certificates expire. Open connections keep working, but a member restarts and \
+         cannot rejoin. Then the certificate files are renewed, without a restart.",
     Restore "restore": "A backup is saved. Two seconds later all disks are lost, and the \
         cluster is restored from it.",
-    Backup "backup": "Your backup is restored. Each member must have all its keys, and take \
-        new writes.",
+    Backup "backup": "Your backup is restored. Each member must have all of the backup's keys, and accept \
+         new writes.",
     Runbook "runbook": "Your scripts back the cluster up. Then a key is deleted by mistake, \
         and your restore script runs on every host. An operator starts etcd if the script has not. \
         The key must be back.",
@@ -290,7 +291,7 @@ impl<'a> Subject<'a> {
                 "The cluster has one member."
             }
             Step::Partition if self.size() == 2 => {
-                "Of two members, neither serves without the other."
+                "In a cluster of two members, neither can serve without the other."
             }
             Step::AdvertisedUrls if self.deployment.understood.iter().all(Member::is_local) => {
                 "The members serve only clients on their own hosts."
@@ -316,7 +317,7 @@ impl<'a> Subject<'a> {
             Step::RestartsOnly if !self.plan(step).has_further_steps() => {
                 "The change needs nothing but restarts."
             }
-            Step::Upgrade if self.server > 0 => "The step change has the upgrade.",
+            Step::Upgrade if self.server > 0 => "The step `change` already includes the upgrade.",
             Step::Upgrade | Step::Downgrade if self.servers.len() < 2 => {
                 "Use --to to name a release."
             }
@@ -406,20 +407,21 @@ impl<'a> Subject<'a> {
                     .to_owned()
             }
             Step::Quota => {
-                format!("The step quota has test data and a quota of {}.", show_size(SMALL_QUOTA))
+                format!("The step quota runs with test data, and with a quota of only {}.", show_size(SMALL_QUOTA))
             }
             Step::Ageing if !self.is_aged => {
-                "The step ageing failed, so the others begin with a new cluster.".to_owned()
+                "The step ageing failed, so the other steps begin with a new cluster.".to_owned()
             }
             Step::Ageing if self.backup.is_some() && self.data(Step::Upgrade).is_none() => {
-                "Your backup needs a login or another release, so only its own step uses it."
+                "Your backup needs a login or another release, so only the step backup uses it."
                     .to_owned()
             }
             Step::Ageing if self.is_heavy(Step::Backup) => {
                 "Your backup is large, so only the steps that depend on data use it.".to_owned()
             }
             _ if self.size() > 1 && self.data_size(step) > SHARED_BACKUP_MAX => {
-                "The backup is restored on one member, since each needs its size in memory."
+                "The backup is restored on only one member, because each member needs the \
+                 backup's size in memory."
                     .to_owned()
             }
             Step::Downgrade

@@ -110,7 +110,7 @@ fn find(context: &Context, source: &Source, without: &[String]) -> Result<Run, U
     for text in without {
         let (rest, gone) = leave_out(&script, text);
         if gone.is_empty() || text.trim().is_empty() {
-            return Err(Usage(format!("no line of {named} contains `{text}`")));
+            return Err(Usage(format!("--without: no line of {named} contains `{text}`")));
         }
         gone.iter().for_each(|line| context.monitor.announce(&format!("without `{line}`")));
         script = rest;

@@ -130,7 +130,7 @@ fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Origi
         nightly::find_run(archive, &named.loaded.name, named.job()?.seed, context.monitor)?;
     let run = result.summary;
     let refuse =
-        |what| Err(Usage(format!("--archive: in night {}, this seed {what}", night.number)));
+        |what| Err(Usage(format!("--archive: in nightly run {}, this seed {what}", night.number)));
     if run.world != named.choice.kind().name {
         return refuse(format!("ran in the {} world, as `{}`", run.world, run.command));
     }
@@ -175,7 +175,8 @@ fn compare(
         None => {
             if detsim::run::is_plan(&loaded.script) && has_passed {
                 context.monitor.note(
-                    "without this plan's record, detsim cannot tell whether this is the same run",
+                    "without this plan's record, detsim cannot tell whether this is the same \
+                     run as the recorded one",
                 );
             }
             return None;

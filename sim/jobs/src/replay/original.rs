@@ -41,19 +41,20 @@ impl Original {
         let difference = format!("this run differs from the one that {build} recorded as {result}");
         // The night may have had other servers or options, which its command shows.
         Some(match self.night {
-            Some(night) => format!("{difference} in night {night} (`{}`)", self.run.command),
+            Some(night) => format!("{difference} in nightly run {night} (`{}`)", self.run.command),
             None => difference,
         })
     }
 
     /// What to say of a replay with the same events, if the user has asked for a night's run.
     pub fn confirmation(&self, replay: &RunRecord) -> Option<String> {
-        let original = format!("the run that night {} recorded as {}", self.night?, self.result());
+        let original = format!("the run that nightly run {} recorded as {}", self.night?, self.result());
         let replay = RunSummary::of(replay);
         Some(if replay.verdict == self.run.verdict && replay.signature == self.run.signature {
             format!("this reproduces {original}")
         } else {
-            format!("this has the same events as {original}, but they are now judged differently")
+            format!("this replay has the same events as {original}, but the checkers now give \
+                 another result")
         })
     }
 

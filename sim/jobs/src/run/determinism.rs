@@ -101,7 +101,8 @@ fn compare(
 
 fn describe_difference(one: &[String], other: &[String]) -> String {
     let Some((number, one, other)) = first_difference(one, other) else {
-        return "on a second attempt the two runs did not differ in any traced event".to_owned();
+        return "detsim repeated both runs to find the difference, but this time their events were \
+             the same".to_owned();
     };
     let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
     format!("the first event that differs is number {number}\n  {one}\n  {other}")

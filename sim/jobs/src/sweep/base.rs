@@ -62,8 +62,9 @@ impl Base {
         let options = Options::of(&plan, run.seed);
         let names = Vec::from_iter(options.reproduced().chain([name.as_str()])).join(",");
         let why = format!(
-            "The known defect {name} is not accepted here: this scenario shows it with several \
-             seeds on the patched build, and with none of {SEEDS} on the base."
+            "The known bug {name} is not accepted here, because the patch seems to cause it: \
+             this scenario shows it with several seeds on the patched build, and with none of \
+             {SEEDS} on the base."
         );
         Some((why, scenario.drawn(plan.with_option("reproduce", Value::Text(names)))))
     }

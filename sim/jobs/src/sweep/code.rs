@@ -49,7 +49,8 @@ impl Meter {
         let is_wanted = choice.kind().has(Capability::Stalls) && !options.no_coverage;
         let program = choice.servers().first().map(|it| &it.program);
         let Some(program) = program.filter(|it| is_wanted && !Code::of(it).lines.is_empty()) else {
-            let what = "--diff and --base need --world sandbox, and an etcd of Go 1.16 or later";
+            let what = "--diff and --base need --world sandbox, and an etcd that was built with Go \
+                 1.16 or later";
             let has_patch = options.diff.is_some() || options.base.is_some();
             return if has_patch { Err(Usage(what.to_owned())) } else { Ok(None) };
         };
@@ -126,7 +127,7 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     let (_, program) = named(base).map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
     let old = Code::of(&program);
     if old.lines.is_empty() {
-        return Err(Usage(format!("--base: {} is no etcd binary", shown(&program))));
+        return Err(Usage(format!("--base: {} is not an etcd binary", shown(&program))));
     }
     let old = BTreeSet::from_iter(old.functions.iter().map(|it| (&it.name, it.fingerprint)));
     let is_new = code.functions.iter().map(|it| !old.contains(&(&it.name, it.fingerprint)));
@@ -174,7 +175,7 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
         } else if let Some(hunk) = line.strip_prefix("@@ ") {
             let start = hunk.split_once('+').and_then(|it| it.1.split([',', ' ']).next());
             let start = start.and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < 1 << 31);
-            next = Some(start.ok_or(format!("line {number} is no valid header of a hunk"))?);
+            next = Some(start.ok_or(format!("line {number} is not a valid hunk header"))?);
         } else if line == "-- " {
             // The signature of `git format-patch`.
             next = None;

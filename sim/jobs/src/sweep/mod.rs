@@ -197,7 +197,7 @@ pub(crate) fn execute(
 ) -> Result<(SweepRecorder, Campaign), Usage> {
     let shard = options.shard.unwrap_or_default();
     if let Some(seeds) = options.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
-        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty")));
+        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty; use more seeds or fewer shards")));
     }
     let repeated = show_percent(options.repeated_per_10k);
     let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).of(suite);

@@ -46,13 +46,14 @@ pub fn save(
     let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
     let record = run_in(&choice, &plan, run.seed);
     if interrupt::is_requested() {
-        return Err(Usage("the command was interrupted".to_owned()));
+        return Err(Usage("no bundle was written, because the command was interrupted".to_owned()));
     }
     if record.signature != run.signature {
-        return Err(Usage("the run's plan does not reproduce its result".to_owned()));
+        return Err(Usage("no bundle was written, because a replay of the run's plan gave another result".to_owned()));
     }
     for name in imports(&mut plan) {
-        let missing = || Usage(format!("the snapshot {name} cannot be put into a bundle"));
+        let missing = || Usage(format!("no bundle was written, because the snapshot {name}, which the run imports, cannot \
+             be opened"));
         choice.inputs.open(name).ok_or_else(missing)?;
     }
     let mut files = BTreeMap::new();
@@ -180,7 +181,8 @@ fn with_carried_files(
         Ok(path)
     };
     if servers.len() != manifest.servers.len() {
-        return Err(Usage("the bundle is damaged: it lacks a server of its plan".to_owned()));
+        return Err(Usage("the bundle is damaged: its plan and its manifest list different numbers of server \
+             binaries. Get another copy of it".to_owned()));
     }
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
@@ -202,7 +204,7 @@ fn with_carried_files(
     choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join("files")));
     for name in imports(plan) {
         let path = choice.inputs.open(name).map(|(path, _)| path);
-        *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain {name}")))?);
+        *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain the snapshot {name}, which its plan imports")))?);
     }
     Ok(choice)
 }

@@ -142,7 +142,7 @@ fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Resu
         }
     }
     let unfinished = obstacles.first().map_or(String::new(), |obstacle| {
-        format!(" In {} of them, it stopped early with \"{obstacle}\"", obstacles.len())
+        format!(" In {} of these runs, it stopped early with \"{obstacle}\"", obstacles.len())
     });
     Ok(format!(
         "`reproduce.sh` showed the bug in {sightings} of {RUNS} runs on real processes of {}.{unfinished}",

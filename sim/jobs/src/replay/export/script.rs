@@ -86,7 +86,8 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     }
     if report.operations.len() > REQUESTS_MAX {
         let count = report.operations.len();
-        return Err(format!("the run has {count} requests. Shrink it first, with `detsim shrink`"));
+        return Err(format!("the run has {count} requests, which is too many. Shrink it first, with `detsim \
+             shrink`"));
     }
     let mut events = lives(report)?;
     for operation in &report.operations {
@@ -225,7 +226,7 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     if is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
         Ok(format!(" \\\n    {word}"))
     } else {
-        Err(format!("`--{name}={value}` needs a file or an address of its own"))
+        Err(format!("`--{name}={value}` may name a file or an address that the script cannot provide"))
     }
 }
 

@@ -1,6 +1,6 @@
-//! Identifies this build. Its version and commit say where to get it, and its simulation version
-//! says which other builds repeat its runs. The digest of its executable also covers changes that
-//! were not committed.
+//! Identifies this build of detsim. The version and the commit say where to get it. Builds with the
+//! same simulation version give the same run for a seed. The digest of the executable also
+//! distinguishes builds with uncommitted changes.
 
 use std::fs::File;
 use std::hash::Hasher;
@@ -10,13 +10,14 @@ use std::sync::{LazyLock, OnceLock};
 use detsim::trace::TraceHasher;
 use detsim_record::Build;
 
-/// One line for each simulation version, with a hash of what some seeds did in it.
+/// One line for each simulation version, with a hash of the runs of some sample seeds. The number
+/// of lines is the current simulation version.
 pub const SIMULATIONS: &str = include_str!("../simulation-versions.txt");
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// Says which commit of detsim this is. It is not compiled in here, because each commit would then
-/// rebuild this crate.
+/// Records the commit from which this program was built. The binary passes it in, because compiling
+/// it into this crate would rebuild the crate after every commit.
 ///
 /// # Panics
 ///
@@ -25,7 +26,7 @@ pub fn set_commit(commit: &'static str) {
     assert!(COMMIT.set(commit).is_ok(), "a program is built from one commit");
 }
 
-/// What the files of this program say about it.
+/// The description of this build that is written into plans, records and archives.
 pub fn build() -> Build {
     Build {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -35,7 +36,7 @@ pub fn build() -> Build {
     }
 }
 
-/// The digest of the program's file, in hexadecimal; `unknown` where that cannot be read.
+/// The digest of this executable in hexadecimal, or `unknown` if the file cannot be read.
 pub fn digest() -> &'static str {
     static DIGEST: LazyLock<String> = LazyLock::new(|| {
         let program = std::env::current_exe().and_then(File::open).and_then(digest_of);
@@ -47,7 +48,8 @@ pub fn digest() -> &'static str {
 /// The header of the ELF build ID note: name length, hash length, type 3, and the name `GNU`.
 const BUILD_ID: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
 
-/// Bytes searched for the note: enough for the ELF notes, without data that could match by chance.
+/// How many bytes are searched for the build ID. This covers the ELF notes, and excludes other data
+/// that could match by chance.
 const HEAD: usize = 4_096;
 
 /// The linker's build ID, which is near the start and cheap to read. Falls back to hashing the
@@ -70,7 +72,7 @@ fn digest_of(mut program: File) -> std::io::Result<String> {
     }
 }
 
-/// What `--version` prints.
+/// The text that `--version` prints.
 pub fn version() -> String {
     format!("{} (binary {})", build(), digest())
 }

@@ -1,4 +1,5 @@
-//! The one driver of all commands that run many cases.
+//! Drives every command that does many runs: it hands the runs to worker threads, shows progress,
+//! stops at the time budget or on a signal, and decides the exit code.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,26 +16,27 @@ use crate::workers::Workers;
 use crate::worlds::Choice;
 use crate::{About, Context, Usage, interrupt};
 
-/// A case with its seeds. What a case is, only its command knows: a scenario, a crash point, a
-/// step of a rehearsal.
+/// A case and the seeds with which it runs. The command decides what a case is, for example a
+/// scenario, a crash point or a step of a rehearsal.
 #[derive(Clone, Copy, Debug)]
 pub struct Series<C> {
-    /// The case.
+    /// The case that is run.
     pub case: C,
-    /// The seeds.
+    /// The seeds with which the case runs.
     pub seeds: Seeds,
 }
 
 /// The runs of one command.
 #[derive(Debug)]
 pub struct Campaign {
-    /// What does the runs.
+    /// The threads that do the runs.
     pub workers: Workers,
     /// Where the reports go.
     pub directory: Arc<OutputDirectory>,
-    /// What is demanded of the runs.
+    /// Changes the verdict of runs that tested less than the user demands.
     pub gate: Gate,
-    /// Its state when this process took it up, if it can be resumed.
+    /// The saved state at the time when this process began. `None` if the campaign cannot be
+    /// resumed.
     unfinished: Option<Unfinished>,
 }
 
@@ -43,9 +45,9 @@ pub struct Campaign {
 pub struct Conclusion {
     /// 0 if the job has succeeded, and otherwise the code of its worst `Verdict`.
     pub exit_code: u8,
-    /// Where its reports are. The main one is `index.html`.
+    /// The directory of the job's reports. The main report is `index.html`.
     pub directory: PathBuf,
-    /// Why a report could not be written.
+    /// The first error in writing a report, if there was one.
     pub write_error: Option<String>,
 }
 
@@ -69,7 +71,8 @@ impl Campaign {
         Campaign { workers, directory: directory.into(), gate, unfinished: None }
     }
 
-    /// Begins the campaign of the job with this name, in the context's directory or a new one.
+    /// Begins a campaign in the context's output directory, or else in a new directory that is
+    /// named after the `job`.
     ///
     /// # Errors
     ///
@@ -82,16 +85,19 @@ impl Campaign {
         ))
     }
 
-    /// Shows a run to the monitor, with the verdict that the gate gives it.
+    /// Passes a finished run to the monitor, after applying `--fail-on` to its verdict.
     pub fn show_run(&self, record: &RunRecord, choice: &Choice, command: &str) {
         if self.workers.monitor.wants_runs() {
             self.workers.monitor.run_ended(&self.gate.as_demanded(record, choice), command);
         }
     }
 
-    /// Lets a later command with the same `key` go on where this one stops. The key is any text
-    /// that names the seeds, budget and demands. `spent` is the part of the budget that is gone.
-    /// The command must log its results itself, and leave out the cases that it has logged.
+    /// Lets a later command with the same `key` continue this campaign if it is interrupted. The
+    /// key is any text that identifies the seeds, the budget and the demands. `spent` is the part
+    /// of the budget that earlier commands have used.
+    ///
+    /// Only the time is saved here. The caller must log its results, and skip the logged runs when
+    /// it resumes.
     #[must_use]
     pub fn resumable(self, key: String, spent: Duration) -> Campaign {
         let unfinished = Some(Unfinished { key, spent_seconds: spent.as_secs() });
@@ -100,7 +106,8 @@ impl Campaign {
         campaign
     }
 
-    /// If a directory holds an unfinished campaign with this key: the time that it has spent.
+    /// Returns the time that the unfinished campaign in `directory` has used, if there is one with
+    /// this key.
     pub fn find_unfinished(directory: &Path, key: &str) -> Option<Duration> {
         let saved = std::fs::read(directory.join(Campaign::UNFINISHED)).ok()?;
         let saved: Unfinished = serde_json::from_slice(&saved).ok()?;
@@ -116,7 +123,8 @@ impl Campaign {
     }
 
     /// Runs each case with each of its seeds, as [`Campaign::run_each`] does. The cases take turns,
-    /// so that noise affects them equally. Each runs once, whatever the budget.
+    /// so that noise on the machine affects them equally. Each case runs at least once, even if the
+    /// budget is spent.
     pub fn run<'a, C: Sync, T: Send>(
         &self,
         series: &'a [Series<C>],
@@ -153,8 +161,9 @@ impl Campaign {
         });
     }
 
-    /// Ends the campaign once its reports are written. `code` is the exit code of its
-    /// results. It has not succeeded if a report is missing, or if it was interrupted.
+    /// Ends the campaign. Call this after writing the reports, with the exit code of the results.
+    /// An exit code of 0 becomes a failure if a report could not be written, or if a signal has
+    /// interrupted the campaign.
     pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
             let marker = self.directory.path().join(Campaign::UNFINISHED);
@@ -169,7 +178,7 @@ impl Campaign {
     }
 }
 
-/// All cases with their first seeds, then with their second, and so on.
+/// Yields every case with its first seed, then every case with its second seed, and so on.
 fn in_turns<C>(all: &[Series<C>]) -> impl Iterator<Item = (&C, u64)> {
     let counts = all.iter().map(|series| series.seeds.count().unwrap_or(u64::MAX));
     (0..counts.max().unwrap_or(0)).flat_map(move |round| {

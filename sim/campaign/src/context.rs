@@ -1,4 +1,4 @@
-//! What every job gets from the program that calls it.
+//! The options and services that every job gets from the program that calls it.
 
 use std::path::PathBuf;
 
@@ -14,10 +14,11 @@ use crate::library::Library;
 use crate::progress::{Monitor, Silent};
 use crate::workers::Workers;
 
-/// Makes a world on another simulator, for a script and a seed.
+/// Creates a world that runs on another simulator (turmoil or madsim), for a script and a seed.
 pub type MakeHosted = fn(&Script, u64) -> Box<dyn World>;
 
-/// Finds the world on another simulator that has this name, or says why it cannot.
+/// Returns the constructor of the world `turmoil` or `madsim`, or says why that world is
+/// unavailable.
 pub type Provider = fn(&'static str) -> Result<MakeHosted, Usage>;
 
 /// The options that all jobs have in common. By default, a job runs detcd in the loop world on
@@ -36,13 +37,14 @@ pub struct Context {
     pub tls: bool,
     /// Whether the trace hash also covers the memory of real servers.
     pub hash_memory: bool,
-    /// A cluster that already runs. Scenarios and benchmarks then use it in place of a world.
+    /// A cluster that is already running. Scenarios and benchmarks then use it instead of starting
+    /// their own.
     pub cluster: Option<Cluster>,
     /// What counts as a failure.
     pub criteria: Criteria,
     /// How many runs are done at a time. `None` means one for each core.
     pub threads: Option<usize>,
-    /// What shows the progress of the job.
+    /// Shows the progress of the job to the user.
     pub monitor: &'static dyn Monitor,
     /// The directory for the report, which must be empty. `None` means a new one below
     /// `detsim-out`.
@@ -51,8 +53,9 @@ pub struct Context {
     pub program: String,
     /// The command that repeats the whole job, for reports.
     pub command_line: String,
-    /// A program that has detsim's command line and the same registry. Checks of determinism
-    /// repeat runs in a fresh process of it. If it is `None`, they repeat them in this process.
+    /// The path of a program with detsim's command line and the same registry. Determinism checks
+    /// repeat a run in a fresh process of that program. If this is `None`, they repeat the run in
+    /// the current process.
     pub executable: Option<PathBuf>,
 }
 

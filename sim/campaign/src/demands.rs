@@ -1,6 +1,6 @@
 //! Keeps a command from passing when it tested nothing. A scenario that was always skipped or
-//! checked nothing is reported as undecided, unless it is exempt. With `--fail-on caveats`, so is
-//! each run that was skipped, hit an accepted defect or has a remark.
+//! checked nothing is reported as undecided, unless the user accepts that. With `--fail-on
+//! caveats`, every run that was skipped, hit an accepted bug or has a remark is undecided too.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,21 +18,23 @@ use crate::library::Loaded;
 use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
 
-/// The signature of runs which only `--fail-on caveats` objects to. Files of muted failures
-/// have it, so it keeps the name that the option had in version 0.2.0.
+/// The signature of runs that fail only because of `--fail-on caveats`. Users have this signature
+/// in their files of muted failures, so it keeps the name of the option in version 0.2.0.
 const STRICT: &str = "strict";
-/// That of runs which only `--fail-on remarks` objects to.
+/// The signature of runs that fail only because of `--fail-on remarks`.
 const REMARK: &str = "remark";
 
-/// The demands on the runs of some scenarios. By default, each must test something.
+/// What the runs of a job must achieve, beyond having no finding. By default, each scenario must
+/// test something.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demands {
+    /// Whether `--fail-on caveats` was given.
     is_strict: bool,
     #[serde(default)]
     fails_on_remarks: bool,
     /// The scenarios that need not test anything.
     excused: BTreeSet<String>,
-    /// The options that took effect while each run was judged, such as `--fail-on findings`.
+    /// The options that were applied while each run was checked, such as `--fail-on findings`.
     #[serde(default)]
     judged_with: BTreeSet<String>,
 }
@@ -63,9 +65,9 @@ impl Demands {
         })
     }
 
-    /// What the criteria demand of the scenarios that the words in `sought` have `selected`. The
-    /// shipped scenarios are written for several worlds, so only those that are sought by name must
-    /// test something.
+    /// What the criteria demand of the `selected` scenarios, which the user asked for with the
+    /// words in `sought`. A built-in scenario may be written for another world, so it must test
+    /// something only if the user named it, and not just its group.
     ///
     /// # Errors
     ///
@@ -82,11 +84,13 @@ impl Demands {
         Ok(demands)
     }
 
-    /// Checks that the options of a later command can be added.
+    /// Checks that the options of `detsim merge` can be applied to runs that were done with these
+    /// demands.
     ///
     /// # Errors
     ///
-    /// If it would have judged a run differently. The records of passed runs are gone by then.
+    /// If `other` has an option that must be applied while a run is checked. The records of passed
+    /// runs are not kept, so the runs cannot be checked again.
     pub fn admit(&self, other: &Demands) -> Result<(), Usage> {
         if let Some(option) = other.judged_with.difference(&self.judged_with).next() {
             return Err(Usage(format!(
@@ -105,8 +109,10 @@ impl Demands {
         self.excused.extend(other.excused);
     }
 
-    /// Makes the runs undecided that fall short. `advice` says how to allow that a scenario
-    /// tests nothing, or `None` if that has been done.
+    /// Changes the verdict to undecided for each run that does not meet the demands.
+    ///
+    /// `advice` gets the name of a scenario that tested nothing. It returns a sentence on how to
+    /// allow that, or `None` if the user has already allowed it.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
         let tested = runs.iter().filter(|run| !is_empty(run)).map(|run| &run.scenario);
@@ -133,7 +139,7 @@ impl Demands {
     }
 }
 
-/// Why a run that has not failed is less than a plain pass.
+/// Says why a run that has not failed is still not a plain pass. `None` if it is one.
 fn shortfall(run: &RunSummary) -> Option<String> {
     let defects = || Vec::from_iter(run.defects.iter().map(|it| it.name.as_str())).join(", ");
     Some(match run.verdict {
@@ -150,7 +156,8 @@ fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
     (run.signature, run.explanation) = (signature.to_owned(), explanation);
 }
 
-/// Demands with the muted failures: what stands between runs and their command's exit code.
+/// Applies the demands and the muted failures to runs, before their verdicts decide the command's
+/// exit code.
 #[derive(Debug, Default)]
 pub struct Gate {
     demands: Demands,
@@ -158,12 +165,12 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// The gate of these demands, with the muted failures of the criteria.
+    /// Combines demands with the muted failures of the criteria.
     pub fn new(demands: Demands, criteria: &Criteria) -> Gate {
         Gate { demands, known: criteria.known.clone() }
     }
 
-    /// The gate of a job that runs one named scenario, or none.
+    /// Creates the gate of a job that runs one named scenario, or no scenario.
     ///
     /// # Errors
     ///
@@ -172,8 +179,8 @@ impl Gate {
         Ok(Gate::new(Demands::new(criteria, scenario.map(|scenario| &scenario.name))?, criteria))
     }
 
-    /// A run with the verdict that `--fail-on` gives it. Unlike the other demands, that option
-    /// need not wait for the other runs.
+    /// Returns the run with the verdict that `--fail-on` gives it. Unlike the other demands, that
+    /// option can be applied before the other runs have ended.
     pub fn as_demanded<'a>(&self, record: &'a RunRecord, choice: &Choice) -> Cow<'a, RunRecord> {
         let has_remarks = !record.remarks.is_empty();
         let is_plain_pass = record.verdict == Verdict::Passed && !has_remarks;
@@ -185,12 +192,14 @@ impl Gate {
         record
     }
 
-    /// Makes the runs undecided that fall short, and returns the worst verdict.
+    /// Changes the verdict to undecided for each run that does not meet the demands, and returns
+    /// the worst verdict.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
         self.judge_tests(runs, |scenario| choice.test(scenario))
     }
 
-    /// The same, given what [`Choice::test`] said.
+    /// Like [`Gate::judge`], but `test` maps a scenario to its name in the file of muted failures,
+    /// as [`Choice::test`] does.
     pub fn judge_tests(&self, runs: &mut [RunSummary], test: impl Fn(&str) -> String) -> Verdict {
         let reasons = self.known.reasons();
         let file = shown(&self.known.file);
@@ -202,7 +211,7 @@ impl Gate {
         runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped)
     }
 
-    /// Makes a command's only run undecided if it falls short.
+    /// Changes the verdict of a command's only run to undecided if it does not meet the demands.
     pub fn judge_one(&self, record: &mut RunRecord, choice: &Choice) {
         let mut run = RunSummary::of(record);
         self.judge(std::slice::from_mut(&mut run), choice);

@@ -1,7 +1,9 @@
-//! Reads and writes the header comments in which a plan (a replayable run) names its world and
-//! server binaries. Plans of the default `loop` world name neither. A run with sandboxed
-//! applications also sums up the files that they have read. The last line names detsim itself. One
-//! more comment ends the file, so that a plan which was cut short is not taken for a shorter one.
+//! Reads and writes the header comments of a plan, which is a script that replays one run.
+//!
+//! The header names the world and the server binaries, except in the default `loop` world. For a
+//! run with sandboxed applications, it also has a checksum of the files that they read. Its last
+//! line names the build of detsim. Another comment marks the end of the file, so that a truncated
+//! plan is not mistaken for a shorter one.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
@@ -18,20 +20,21 @@ const SERVER: &str = "Server: ";
 const FILES: &str = "Files read: ";
 const RECORDER: &str = "Recorded by ";
 const END: &str = "# End of file.";
-/// The first format whose plans have that line.
+/// The first format version whose plans end with the line [`END`].
 const FORMAT_WITH_END: u32 = 2;
 
-/// Whether the text of a comment is one of these.
+/// Whether a comment is one of the header lines that this module writes.
 pub(crate) fn is_own(comment: &str) -> bool {
     [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it)) || build_in(comment).is_some()
 }
 
-/// The build that a comment names. A story may also say that a person has recorded something.
+/// The build of detsim that a comment names. A user's own comment may also begin with "Recorded
+/// by", so the rest must look like a build.
 fn build_in(comment: &str) -> Option<&str> {
     comment.strip_prefix(RECORDER).filter(|rest| rest.starts_with("detsim ") && rest.contains('='))
 }
 
-/// The detsim that has recorded the plan with this text, if it says so.
+/// The build of detsim that recorded a plan, if the plan's header names it.
 ///
 /// # Errors
 ///
@@ -41,8 +44,8 @@ pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
     comments.map(str::trim).find_map(build_in).map(str::parse).transpose()
 }
 
-/// Fails if a text that this detsim has recorded was cut short. Its checks come last, so what is
-/// left of it would pass.
+/// Fails if a plan that `recorder` wrote has been truncated. A plan's `check` lines come last, so a
+/// truncated plan would check nothing and pass.
 pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
     if marks_its_end(recorder) && !plan.lines().any(|line| line.trim() == END) {
         return Err(format!(
@@ -60,22 +63,25 @@ pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), Strin
     Ok(())
 }
 
-/// Whether it can be seen that a plan of this detsim is complete.
+/// Whether this build of detsim ends its plans with the line [`END`].
 pub(crate) fn marks_its_end(recorder: &Build) -> bool {
     recorder.format >= FORMAT_WITH_END
 }
 
-/// A script's text with the comments of this environment, and of no other, at the end of its story.
+/// Returns a script's text with the header lines for `environment` at the end of its first comment
+/// block. Any older header lines are removed.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
     with_comments(script, environment.into_iter().flat_map(comments))
 }
 
-/// What a story says of the files that its run has read, as in `Evidence::files`.
+/// The count and checksum of the files that a run read, as in `Evidence::files`. `story` is the
+/// first comment block of the run's plan.
 pub(crate) fn files(story: &[String]) -> Option<&str> {
     story.iter().find_map(|line| line.strip_prefix(FILES))
 }
 
-/// Like `write`, for a script that repeats this very run.
+/// Like [`write()`], for a script that repeats exactly this run. It also adds the files that were
+/// read, the build of detsim, and the end marker.
 pub fn of_run(script: &str, run: &RunRecord) -> String {
     let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
@@ -110,11 +116,12 @@ fn comments(environment: &Environment) -> Vec<String> {
     std::iter::once(world).chain(servers).collect()
 }
 
-/// The environment that a story names, if any.
+/// Parses the world and the servers from the lines of a script's first comment block. `None` if
+/// they name no world.
 ///
 /// # Errors
 ///
-/// With the comment that cannot be read, and what was expected.
+/// If a header line is malformed. The message quotes the line, and says what was expected.
 pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     let after = |mark: &'static str| story.iter().filter_map(move |line| line.strip_prefix(mark));
     let Some(given) = after(WORLD).next() else {
@@ -135,7 +142,8 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     Ok(Some(environment))
 }
 
-/// Says which line seems to name a world or a server, but would be taken for any comment.
+/// Finds a comment that seems to name a world or a server, but has no effect because it is misspelt
+/// or misplaced. Returns a message that begins with the line number.
 pub(crate) fn find_stray(script: &Script) -> Option<String> {
     let story = script.story();
     script.lines.iter().find_map(|line| {

@@ -1,8 +1,8 @@
-//! What SIGINT and SIGTERM do. Signals belong to the process, and so does this state.
+//! Handles SIGINT and SIGTERM. The state is global, because signals belong to the whole process.
 //!
-//! At first, a signal ends the process and all that it has started. A command that has results to
-//! lose calls [`defer`]. A signal then abandons the runs in progress, and the command reports the
-//! others. A second signal ends it all the same.
+//! By default, a signal ends the process and all of its descendants. A command that has results to
+//! lose calls [`defer`]. A signal then abandons only the runs in progress, and the command reports
+//! the finished ones. A second signal ends the process in any case.
 #![allow(clippy::disallowed_methods, reason = "it waits for signals, outside of the runs")]
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,7 +18,8 @@ use signal_hook::low_level::emulate_default_handler;
 
 /// The exit code of an interrupted command without findings, as if SIGINT had killed it.
 const INTERRUPTED: u8 = 128 + SIGINT as u8;
-/// Signals within this time count as one. `timeout` signals its command, and then the whole group.
+/// Signals within this time count as one, because `timeout` signals first its command and then the
+/// whole process group.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 
 static IS_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
@@ -67,31 +68,34 @@ pub fn defer() {
     IS_DEFERRED.store(true, Relaxed);
 }
 
-/// Takes that promise back.
+/// Undoes [`defer`], so that the next signal ends the process at once.
 pub fn stop_deferring() {
     IS_DEFERRED.store(false, Relaxed);
 }
 
-/// Does not return if a signal is ending the process. The command may have seen its children die,
-/// and must not give that as its result.
+/// Blocks forever if a signal is ending the process. The command may have seen its children die
+/// from that, and must not report their deaths as its result.
 pub fn wait_if_ending() {
     drop(ENDING.lock());
 }
 
-/// Slurm and systemd signal all processes of a job, one by one. Call this if a child may have been
-/// the first. It waits for our own signal, so that the child's end does not count as a result.
+/// Waits briefly for a signal to this process. Call it after a child has died unexpectedly.
+///
+/// Slurm and systemd signal the processes of a job one by one, so a child may die before our own
+/// signal arrives. Its death must then not count as a result.
 pub fn wait_for_own_signal() {
     thread::sleep(SAME_SIGNAL);
 }
 
-/// Does so if a signal has ended a guest of this run.
+/// Calls [`wait_for_own_signal`] if SIGTERM has ended a server or an application of this run.
 pub(crate) fn wait_if_signalled(record: &RunRecord) {
     if record.verdict == Verdict::Undecided && record.reason.contains("SIGTERM") {
         wait_for_own_signal();
     }
 }
 
-/// Leaves Ctrl-C to a program that shares the terminal.
+/// Ignores Ctrl-C from now on, so that it reaches only a program that shares the terminal, such as
+/// gdb.
 pub(crate) fn ignore_sigint() {
     IGNORES_SIGINT.store(true, Relaxed);
 }
@@ -106,14 +110,14 @@ pub fn flag() -> Arc<AtomicBool> {
     IS_REQUESTED.clone()
 }
 
-/// 130 if the command was interrupted before anything failed, and else the given exit code.
+/// Returns 130 if the command was interrupted before anything failed, and otherwise `code`.
 pub fn exit_code(code: u8) -> u8 {
     let has_failed = code != 0 && code != Verdict::Undecided.exit_code();
     if is_requested() && !has_failed { INTERRUPTED } else { code }
 }
 
-/// Kills all processes that this one has started, and theirs. They have process groups of their
-/// own, so the signal has not reached them.
+/// Kills all descendants of this process. They have their own process groups, so a signal from the
+/// terminal does not reach them.
 pub(crate) fn kill_descendants() {
     let mut family = vec![getpid()];
     loop {
@@ -122,7 +126,8 @@ pub(crate) fn kill_descendants() {
         if found.is_empty() {
             break;
         }
-        // A stopped process starts no others, and unlike a dead one, it keeps its children.
+        // A stopped process cannot fork. Unlike a killed process, it also stays the parent of its
+        // children, so the next iteration finds them.
         send(&found, Signal::STOP);
         family.extend(found);
     }

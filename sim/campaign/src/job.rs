@@ -1,4 +1,4 @@
-//! Does one run: makes its world, runs its scenario there, and has the record judged.
+//! Does one run: creates its world, runs its scenario there, and gives the record to the checkers.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 #![allow(clippy::disallowed_methods, reason = "it waits for the judge, after the run")]
 
@@ -20,37 +20,38 @@ use detsim::swarm::apps::{AppSwarm, Baseline};
 use detsim::swarm::{Drawn, Swarm};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
-/// Each time that a run's clock has advanced by this much, the run reports its progress, and may be
-/// abandoned. Members can work for long without an event for the runner.
+/// After each such interval of simulated time, a run reports its progress and may be abandoned.
+/// Doing that only at events would not suffice, because members can work for long without one.
 const STEP: Duration = Duration::from_millis(100);
-/// After so many events, a run looks how much memory is left.
+/// A run checks how much memory is left after this many events.
 const EVENTS_PER_LOOK: u64 = 4_096;
-/// With this many operations and watch responses, the checkers may work for seconds.
+/// From this many operations and watch responses on, the checkers may need seconds, so a signal
+/// must be able to interrupt them.
 const LONG_HISTORY: usize = 20_000;
 
 /// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Job<'a> {
-    /// The scenario.
+    /// The scenario to run.
     pub scenario: &'a Loaded,
-    /// The seed.
+    /// The seed of all random choices.
     pub seed: u64,
 }
 
 /// What to keep of a run beside its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// Nothing.
+    /// Only the record is kept.
     Nothing,
-    /// A line for each event.
+    /// The trace is kept too, with one line for each event.
     Trace,
 }
 
-/// The scenario with the script that this seed runs in a world.
+/// Resolves a scenario's random choices, or generates a script from its profile, for one seed.
 ///
 /// # Errors
 ///
-/// If it is a profile, and the world cannot be made to learn what it supports.
+/// If the scenario is a profile, and the world cannot be created to learn its capabilities.
 pub fn draw<'a>(
     choice: &Choice,
     scenario: &'a Loaded,
@@ -84,8 +85,8 @@ pub fn draw_with(swarm: &Swarm, choice: &Choice, scenario: &Loaded, seed: u64) -
     Drawn { script, features: Vec::new(), profiles: Vec::new() }
 }
 
-/// What a profile's applications do without faults; `None` for any other scenario. The first call
-/// for a profile runs them.
+/// What a profile's applications do without faults. `None` unless the scenario is a profile with
+/// applications. The first call for a profile runs the applications, and caches the result.
 pub fn baseline<'a>(swarm: &Swarm, choice: &Choice, scenario: &'a Loaded) -> Option<&'a Baseline> {
     let Form::Profile(profile) = &scenario.form else { return None };
     let registry = scenario.registry;
@@ -113,23 +114,27 @@ pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<St
     inspect(job, choice, keep, |simulation, _| simulation.trace())
 }
 
-/// Like [`run_one`], but returns what `look` sees in a simulated world with this many members
-/// after the run.
+/// Like [`run_one`], but calls `look` after the run and returns its result. `look` gets the
+/// simulation and the number of members. In a world that is not simulated, the result is the
+/// default value.
 pub fn inspect<T: Default>(
     job: &Job<'_>,
     choice: &Choice,
     keep: Keep,
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
-    // A world with an audience ends its run by itself, so that the history is checked.
+    // Under `detsim serve`, Ctrl-C is the normal end. The world then ends the run itself, so that
+    // the history is still checked.
     let may_go_on = |_: &dyn World| choice.has_audience() || !interrupt::is_requested();
     execute(job, choice, keep, &mut in_steps(may_go_on), look)
 }
 
-/// Stands in for [`World::advance`]. It returns `None` to abandon the run.
+/// A function that the runner calls instead of [`World::advance`]. It returns `None` to abandon the
+/// run.
 pub(crate) type Supervisor<'a> = dyn FnMut(&mut dyn World, Time) -> Option<WorldEvent> + 'a;
 
-/// Runs a job under a supervisor. A run that it abandons is undecided, and is not checked.
+/// Runs a job under a supervisor. If the supervisor abandons the run, the run is undecided and is
+/// not checked.
 pub(crate) fn supervise(
     job: &Job<'_>,
     choice: &Choice,
@@ -160,7 +165,8 @@ pub fn run_within(
     supervise(job, choice, &mut in_steps(may_go_on))
 }
 
-/// A [`Supervisor`] that asks after each [`STEP`] whether to go on. The runner does not notice.
+/// Returns a [`Supervisor`] that calls `may_go_on` after each [`STEP`]. The runner sees the same
+/// events as without these pauses.
 pub(crate) fn in_steps(
     mut may_go_on: impl FnMut(&dyn World) -> bool,
 ) -> impl FnMut(&mut dyn World, Time) -> Option<WorldEvent> {
@@ -191,7 +197,8 @@ fn execute<T: Default>(
     let script = &*choice.criteria.apply(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
-    // The world outlives a panic of the harness, so that what its members left is not lost.
+    // The world is kept outside the closure, so that the members' logs and files survive a panic of
+    // the harness.
     let mut made = None;
     let ran = catch_unwind(AssertUnwindSafe(|| {
         let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
@@ -242,8 +249,8 @@ fn execute<T: Default>(
     (record, seen)
 }
 
-/// The remarks that a run gets beside the judge's: how its world and its files differ from those
-/// that its scenario names.
+/// Returns remarks on how a run's world and files differ from those that its scenario names. They
+/// are added to the remarks of the checkers.
 pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> Vec<String> {
     let files = header::files(&scenario.story).zip(record.evidence.files.as_deref());
     let changed = files.filter(|(then, now)| then != now).map(|(then, now)| {
@@ -256,6 +263,8 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
     choice.replacement.iter().cloned().chain(changed).collect()
 }
 
+/// Runs the scenario in `world`, and then checks the record. The run is undecided if the supervisor
+/// abandons it, memory runs short, or a signal interrupts the checkers.
 fn judged(
     registry: Registry,
     setup: &Setup<'_>,
@@ -298,7 +307,8 @@ fn judged(
     RunRecord { verdict: Verdict::Undecided, reason, ..unchecked }
 }
 
-/// Checkers cannot be stopped, so they get a thread that is left behind if a signal arrives.
+/// Runs the checkers, and returns `None` if a signal arrives first. They cannot be cancelled, so
+/// they run on a thread of their own, which is then left behind.
 fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
         let judged = run::judge(&registry, record);

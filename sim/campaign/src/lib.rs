@@ -1,9 +1,9 @@
-//! What all jobs that make runs have in common.
+//! The machinery that all of detsim's jobs share, such as sweeps, benchmarks and rehearsals.
 //!
-//! A job is a source of cases and a reader of results. The [`Campaign`] between them has the
-//! seeds, the workers, progress, interruption, resumption, the demands on runs, the output
-//! directory and the exit code. This crate parses no arguments and prints nothing: `detsim_cli`
-//! does that. It reads real clocks and starts threads, but each run stays on one thread.
+//! A job supplies the cases to run, and reads their results. A [`Campaign`] does the rest: it
+//! manages the seeds, the worker threads, progress, interruption and resumption, the output
+//! directory and the exit code. This crate parses no arguments and prints nothing, which is left to
+//! `detsim_cli`. It reads real clocks and starts threads, but each run stays on one thread.
 //!
 //! ```
 //! use detsim_campaign::{Campaign, Context, Gate, Series, job};

@@ -1,10 +1,10 @@
 //! Notices that a run is about to exhaust the memory of this machine or container. The kernel would
 //! kill the process, and with it the results of all other runs.
 
-/// A smaller process is not what makes memory short.
+/// A process that uses fewer bytes is not the cause of a memory shortage, and is never stopped.
 const USED_MIN: u64 = 256 << 20;
 
-/// Says why a run cannot go on, if too little memory is left to check it.
+/// Returns a message for the user if too little memory is left to check the current run.
 pub fn shortage() -> Option<String> {
     shortage_by(|path| std::fs::read_to_string(path).unwrap_or_default())
 }
@@ -27,7 +27,7 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     let free = limits.map(|it| it.saturating_sub(used)).chain(available).min()?;
     let used_mb = used >> 20;
     let free_mb = free >> 20;
-    // The checkers take up to half as much again as the history.
+    // The checkers need up to half of the history's size in addition.
     (free < used / 2).then(|| {
         format!(
             "detsim uses {used_mb} MB of memory, and only {free_mb} MB are left: shorten the \
@@ -36,7 +36,7 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     })
 }
 
-/// A size in the text of a file of `/proc`, in bytes.
+/// Reads a field in kB from the text of a file in `/proc`, and returns it in bytes.
 fn field(text: &str, name: &str) -> Option<u64> {
     let kilobytes = text.lines().find_map(|line| line.strip_prefix(name))?.strip_suffix("kB")?;
     Some(kilobytes.trim().parse::<u64>().ok()? << 10)

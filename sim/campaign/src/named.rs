@@ -16,7 +16,7 @@ pub struct Named {
     pub loaded: Loaded,
     /// The seed that was given, or else the one that the script names.
     pub seed: Option<u64>,
-    /// The world.
+    /// The world in which it runs.
     pub choice: Choice,
 }
 
@@ -47,11 +47,11 @@ impl Named {
         Ok(Named { choice, loaded, seed })
     }
 
-    /// The run.
+    /// Returns the scenario with its seed, ready to run.
     ///
     /// # Errors
     ///
-    /// If nothing gives its seed.
+    /// If neither the command line nor the script names a seed.
     pub fn job(&self) -> Result<Job<'_>, Usage> {
         let seed = self.seed.ok_or_else(|| without_seed(&self.loaded.name))?;
         Ok(Job { scenario: &self.loaded, seed })
@@ -86,7 +86,7 @@ impl Context {
         Ok(choice)
     }
 
-    /// Tells the user what they should know about a world before its first run.
+    /// Shows the warnings about a world to the user. Call this before the world's first run.
     pub fn warn(&self, choice: &Choice) {
         choice.warnings.iter().for_each(|warning| self.monitor.note(warning));
     }
@@ -94,13 +94,15 @@ impl Context {
     /// The command that replays a run.
     pub fn replay_command(&self, scenario: &Loaded, record: &RunRecord, choice: &Choice) -> String {
         if self.cluster.is_some() {
-            // Nothing replays a run on somebody else's cluster. It can only be repeated.
+            // A run on an external cluster cannot be replayed. The user can only repeat the
+            // command.
             return self.command_line.clone();
         }
         self.command_on_run("replay", scenario, record.seed, &choice.arguments_for(scenario))
     }
 
-    /// The command line that gives a run and further `options` to the command with this name.
+    /// Builds the command line `detsim NAME SCENARIO --seed SEED OPTIONS`. The seed is left out if
+    /// the scenario's file names it.
     pub fn command_on_run(
         &self,
         name: &str,

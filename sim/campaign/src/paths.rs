@@ -10,7 +10,8 @@ pub fn shown(path: &Path) -> String {
     path.strip_prefix(&here).unwrap_or(path).display().to_string()
 }
 
-/// A scenario's name, however its file's path was typed.
+/// Normalizes a path for use as a scenario's name, so that `./a.scenario` and `a.scenario` are the
+/// same.
 pub fn tidy_path(name: &str) -> String {
     let parts = Path::new(name).components();
     shown(&parts.filter(|it| *it != Component::CurDir).collect::<PathBuf>())
@@ -39,7 +40,8 @@ pub fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Whether a file is meant to be a bundle, by its name or by gzip's first two bytes.
+/// Whether a file is meant to be a bundle: its name ends in `.bundle`, or it begins with gzip's
+/// magic number.
 pub fn is_bundle(path: &Path) -> bool {
     let mut head = [0; 2];
     let mut read = || std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));

@@ -1,4 +1,4 @@
-//! How far some work has come, and how long the rest may take.
+//! Tracks how many runs are done, and estimates how long the rest will take.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,13 +14,14 @@ pub trait Monitor: fmt::Debug + Sync {
     fn clear(&self) {}
     /// Gets a warning, or a line about what the job does next.
     fn note(&self, _text: &str) {}
-    /// Gets a part of the job's result, as soon as that is known.
+    /// Gets a part of the job's result, as soon as that part is known.
     fn announce(&self, _text: &str) {}
     /// Asks the user a question. The default answer is no.
     fn confirm(&self, _question: &str) -> bool {
         false
     }
-    /// Whether [`Monitor::run_ended`] is to be called. A job saves work if it is not.
+    /// Whether the monitor wants calls of [`Monitor::run_ended`]. If not, a job need not keep the
+    /// records of passed runs.
     fn wants_runs(&self) -> bool {
         false
     }
@@ -62,7 +63,8 @@ pub struct Progress {
     findings: u64,
     /// The real time since the work began.
     pub elapsed: Duration,
-    /// If no run has ended for a while: the time on the clock of the one that has come farthest.
+    /// The simulated time of the run that has advanced farthest. It is set only if no run has ended
+    /// for a while.
     pub(crate) reached: Option<Duration>,
 }
 

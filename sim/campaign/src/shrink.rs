@@ -19,7 +19,8 @@ use crate::workers::{Pool, Workers, lock};
 use crate::worlds::Choice;
 use crate::{Usage, header};
 
-/// An attempt is abandoned after this many times the CPU time of the original run, and this much.
+/// An attempt is abandoned after `COST_MAX.0` times the CPU time of the original run, plus
+/// `COST_MAX.1`.
 const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 
 /// The comment in a scenario whose shrinking ran out of time.
@@ -38,7 +39,8 @@ pub fn shrink_run(
     budget: Duration,
     workers: Workers,
 ) -> Result<Shrunk, Usage> {
-    // Without its `option accept=`, a new failure could shrink to an accepted one of the same rule.
+    // The attempts must accept the same known bugs as the original run. Otherwise a new failure
+    // could shrink to an accepted bug that violates the same rule.
     let mut choice = choice.of(&loaded.name).with_checkpoints();
     choice.criteria.accepted.extend(record.policy.accepted.iter().cloned());
     let mut runs = Runs {
@@ -57,7 +59,8 @@ pub fn shrink_run(
     Ok(shrunk)
 }
 
-/// The shrunk scenario's text, with a header on its origin, finding and requirements.
+/// Returns the text of a shrunk scenario. Its header comment says where it came from, what fails,
+/// and what the failure needs.
 pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let Shrunk { script, record, ingredients, is_minimal, often, is_unfinished } = shrunk;
     let often = often.map_or(String::new(), |often| {
@@ -80,15 +83,15 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     header::of_run(&script.to_string(), record)
 }
 
-/// What identifies a failure.
+/// The properties of a failed run that shrinking must preserve.
 struct Failure {
     verdict: Verdict,
-    /// The name of its primary finding, which may have a detail after the rule.
+    /// The name of the primary finding, which may have a detail after the rule.
     signature: String,
     primary: Option<Finding>,
     /// The rule of each finding, as `checker/rule`, and its severity.
     rules: BTreeSet<(String, Severity)>,
-    /// The known defects that explain findings.
+    /// The known bugs of etcd that explain findings and are not accepted.
     defects: BTreeSet<String>,
     /// Part of the run was undecided.
     is_undecided: bool,
@@ -108,7 +111,8 @@ impl Failure {
     }
 
     /// Whether another run has this failure, and no further problem that would remain once the bug
-    /// is fixed. One wrong state breaks many rules of safety, so those may differ.
+    /// is fixed. The other run may violate more safety rules, because one wrong state violates many
+    /// of them.
     fn is_like(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
         other.verdict == self.verdict
@@ -117,9 +121,11 @@ impl Failure {
             && (other.signature == self.signature || self.has_same_cause(&other))
     }
 
-    /// Whether a violation of another rule of safety has the same cause, as far as findings tell:
-    /// the runs share a rule or a checker, and the other one shows no further known defect. A wrong
-    /// answer is not given up for a broken invariant, which no client sees.
+    /// Whether another run's violation of a different safety rule probably has the same cause. The
+    /// runs must share a rule or a checker, and the other run must show no further known bug.
+    ///
+    /// A finding that cites operations is never exchanged for one that cites none, because a wrong
+    /// response is better evidence than a broken invariant that no client sees.
     fn has_same_cause(&self, other: &Failure) -> bool {
         let Some((own, others)) = self.primary.as_ref().zip(other.primary.as_ref()) else {
             return false;
@@ -139,9 +145,9 @@ struct Runs<'a> {
     failure: Failure,
     cause: Cause,
     choice: &'a Choice,
-    /// The limit of one attempt.
+    /// The CPU time after which one attempt is abandoned.
     cpu_time_max: Duration,
-    /// The CPU time that is left for all of them.
+    /// The CPU time that is left for all attempts together.
     left: Duration,
     pool: Pool,
 }

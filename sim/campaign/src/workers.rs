@@ -1,5 +1,5 @@
-//! The threads that do runs: each takes the next item, until none is left, the budget is spent, or
-//! a signal arrives.
+//! The threads that do the runs. Each thread takes the next item until no item is left, the budget
+//! is spent, or a signal arrives.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
 use std::cell::RefCell;
@@ -18,7 +18,8 @@ use crate::progress::{Goal, Monitor, Progress};
 const TICK: Duration = Duration::from_millis(200);
 /// After this time without a result, progress also shows how far a run has come.
 const LONG_RUN: Duration = Duration::from_secs(2);
-/// A worker that has not stopped this long after a signal may be waiting for another process.
+/// A worker that has not stopped this long after a signal is probably waiting for a child process,
+/// so all children are then killed.
 const GRACE: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -26,7 +27,7 @@ thread_local! {
     static REACHED: RefCell<Arc<AtomicU64>> = RefCell::default();
 }
 
-/// Says how far this thread's run has come.
+/// Records the simulated time of this thread's run, for the progress display.
 pub(crate) fn report_time(now: Time) {
     REACHED.with_borrow(|reached| reached.store(now.0, Relaxed));
 }
@@ -36,45 +37,46 @@ pub(crate) fn is_past(deadline: Option<Instant>) -> bool {
     deadline.is_some_and(|deadline| Instant::now() >= deadline)
 }
 
-/// Locks what workers share.
+/// Locks a mutex that workers share. It panics if the mutex is poisoned.
 pub fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().expect("nobody panics while holding it")
 }
 
-/// How many runs are done at a time, and who watches.
+/// How many runs are done at a time, and where their progress is shown.
 #[derive(Clone, Copy, Debug)]
 pub struct Workers {
     /// The number of threads, at least 1.
     pub threads: usize,
-    /// What shows their progress.
+    /// Shows the progress to the user.
     pub monitor: &'static dyn Monitor,
 }
 
 impl Workers {
-    /// So many threads, or one for each core.
+    /// Uses the given number of threads, or else one thread for each core.
     pub fn new(threads: Option<usize>, monitor: &'static dyn Monitor) -> Workers {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Workers { threads: threads.unwrap_or(cores).max(1), monitor }
     }
 
-    /// Starts the clock of a goal.
+    /// Creates a pool that works towards `goal`. Its time budget begins now.
     pub fn begin(self, goal: Goal) -> Pool {
         assert!(self.threads > 0, "no work is done without a thread");
         Pool { workers: self, began: Instant::now(), progress: Progress::new(goal) }
     }
 }
 
-/// Workers on the way to a goal. A search gives them one batch after another.
+/// Workers with one goal and one time budget. A search may give them several batches of work in
+/// turn.
 #[derive(Debug)]
 pub struct Pool {
     workers: Workers,
     began: Instant,
-    /// What they have done.
+    /// The work that is done so far.
     pub progress: Progress,
 }
 
 impl Pool {
-    /// When the budget is spent.
+    /// The moment at which the budget is spent, or `None` if there is no budget.
     pub fn deadline(&self) -> Option<Instant> {
         self.began.checked_add(self.progress.goal.time?)
     }
@@ -84,8 +86,9 @@ impl Pool {
         !is_past(self.deadline()) && !interrupt::is_requested()
     }
 
-    /// Does `work` on each item in parallel. `read` gets the results on the calling thread, and
-    /// counts them. It never gets the result of work that a signal has interrupted.
+    /// Does `work` on each item in parallel. `read` gets each result on the calling thread, and
+    /// should count it in the progress. The results of work that a signal has interrupted are
+    /// dropped.
     pub fn run<I, T: Send>(
         &mut self,
         items: impl Iterator<Item = I> + Send,

@@ -11,7 +11,8 @@ use detsim_record::RunRecord;
 use detsim_results::run_summary::json_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// When the first line is printed. The interval then doubles.
+/// If standard error is not a terminal, the first line of progress is printed after this time. The
+/// interval then doubles, up to [`INTERVAL_MAX`].
 const FIRST_LINE: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
@@ -20,7 +21,7 @@ enum Display {
     Lines { next: Duration },
 }
 
-/// There is one standard error, and so one display.
+/// The display is global, because the process has only one standard error.
 static DISPLAY: Mutex<Option<Display>> = Mutex::new(None);
 
 impl Display {
@@ -33,7 +34,7 @@ impl Display {
     }
 }
 
-/// The monitor of a command, by what that prints on standard output.
+/// The monitor of a command. The variant says what the command prints on standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Console {
     /// Text for people.
@@ -77,7 +78,7 @@ impl Monitor for Console {
         let mut answer = String::new();
         if std::io::stdin().is_terminal() {
             eprint!("{question} [y/N] ");
-            // An answer that cannot be read is no consent.
+            // If reading fails, the answer stays empty, which means no.
             let _ = std::io::stdin().read_line(&mut answer);
         }
         matches!(&*answer.trim().to_lowercase(), "y" | "yes")
@@ -94,7 +95,7 @@ impl Monitor for Console {
     }
 }
 
-/// Prints other output without garbling the bar.
+/// Hides the progress bar while `print` writes other output.
 pub fn suspend(print: impl FnOnce()) {
     match &*lock(&DISPLAY) {
         Some(Display::Bar(bar)) => bar.suspend(print),

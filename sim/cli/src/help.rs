@@ -5,7 +5,8 @@ use std::ffi::OsString;
 
 use clap::Command;
 
-/// The commands by job. Each has the options that its `-h` shows. `--help` shows all.
+/// The commands, grouped by purpose. Each comes with the options that its `-h` shows. `--help`
+/// shows all options.
 const JOBS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Test",
@@ -41,9 +42,11 @@ Usage: detsim [COMMAND] [OPTIONS]     By default, simulates four accidents.
 ";
 const CLOSING: &str = "`detsim COMMAND -h` lists the main options. `detsim -V` prints the version.";
 
-/// The command line with the help that these `words` may ask for.
+/// Adds the short help screens to `cli`. `words` are the process's arguments, which say whether the
+/// user asked for `-h` or `--help`.
 pub fn command(mut cli: Command, words: &[OsString]) -> Command {
-    // clap has one heading for each option, and only `-h` has no room for several.
+    // `-h` has no room for the headings of option groups, but `--help` keeps them. clap cannot set
+    // a heading for only one of the two.
     let is_short = words.iter().any(|word| word == "-h");
     let shortened = |command, options| shortened(command, options, is_short);
     let mut screen = OPENING.to_owned();
@@ -60,7 +63,8 @@ pub fn command(mut cli: Command, words: &[OsString]) -> Command {
         .override_help(screen + CLOSING)
 }
 
-/// A command whose `-h` has only these options, which lose their headings if `is_short`.
+/// Limits the `-h` of a command to these space-separated `options`. If `is_short`, their headings
+/// are removed too.
 fn shortened(command: Command, options: &str, is_short: bool) -> Command {
     command.mut_args(|argument| match argument.get_long() {
         Some(name) if options.split(' ').any(|shown| shown == name) => {

@@ -13,13 +13,14 @@ use detsim_campaign::{MakeHosted, Usage};
 ///
 /// # Errors
 ///
-/// Whenever it returns: with the command that installs the program, if there is none.
+/// It returns only if the program cannot be started. If the program is missing, the error has the
+/// command that installs it.
 pub fn hand_over(world: &'static str) -> Result<MakeHosted, Usage> {
     let name = format!("detsim-{world}");
     let beside = std::env::current_exe().unwrap_or_default().with_file_name(&name);
     let program = if beside.is_file() { beside } else { PathBuf::from(&name) };
     let mut arguments = std::env::args_os();
-    // Reports name the program as it was called.
+    // Keep the name with which the user called detsim, because reports print commands with it.
     let called = arguments.next().unwrap_or_default();
     let error = Command::new(&program).arg0(called).args(arguments).exec();
     if error.kind() != ErrorKind::NotFound {

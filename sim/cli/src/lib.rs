@@ -4,9 +4,9 @@
 //! To add custom workloads, nemeses and checkers, write a program that calls [`main`] with its own
 //! registry. All commands of that program can use them.
 //!
-//! Exit codes: 0 all green, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
-//! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
-//! findings. With many runs, the worst `Verdict` decides.
+//! Exit codes: 0 passed, 1 safety violation, 2 usage error, 3 liveness violation, 4 crash, 5
+//! harness error or nondeterminism, 6 undecided, 7 failed expectation, 8 unusable backup, 130
+//! interrupted without findings. With many runs, the worst `Verdict` decides.
 
 mod args;
 mod commands;
@@ -63,11 +63,11 @@ enum Command {
     Sweep(sweep::Sweep),
     /// Combine the shards of a sweep or nightly run into one report.
     Merge(sweep::Merge),
-    /// Sweep new seeds, and compare the failures with earlier nights.
+    /// Sweep new seeds, and compare failures with earlier nightly runs.
     ///
-    /// An archive keeps the seeds and failures of every night. A night fails if a failure occurs
-    /// that is not in the `--muted` file. Earlier failures are retried, and measured scenarios are
-    /// compared with earlier nights.
+    /// An archive keeps the seeds and failures of every nightly run. The command fails if a failure
+    /// occurs that is not listed in the `--muted` file. It also retries earlier failures, and
+    /// compares the performance of measured scenarios with earlier results.
     Nightly(sweep::Nightly),
     /// Repeat one run from its seed, plan or bundle, and look inside it.
     ///
@@ -92,9 +92,9 @@ enum Command {
     Shrink(shrink::Shrink),
     /// Find the etcd release or commit that introduced or fixed a bug.
     ///
-    /// The scenario runs in the sandbox world. A build passes only after so many seeds that the
-    /// failure would have shown with a probability of 99%. A build whose runs are skipped, or fail
-    /// for another reason, counts as unknown.
+    /// The scenario runs in the sandbox, which simulates real binaries. A build counts as passing
+    /// only after so many seeds that the failure would have appeared with a probability of 99%. A
+    /// build whose runs are skipped, or fail for another reason, counts as unknown.
     Bisect(bisect::Bisect),
     /// Test detsim itself with bugs that were planted in the server.
     ///
@@ -109,9 +109,9 @@ enum Command {
     Enumerate(enumerate::Enumerate),
     /// Rehearse restarts, losses and upgrades with your configuration.
     ///
-    /// It reads systemd units, static pod manifests, Compose files and etcd's YAML, and runs your
-    /// release of etcd with them in the sandbox. It executes no command of these files, dials none
-    /// of their addresses, and reads no private key.
+    /// detsim reads systemd units, static pod manifests, Compose files and etcd's YAML, and runs
+    /// your release of etcd with them in the sandbox. It executes no command from these files,
+    /// connects to none of their addresses, and reads no private key.
     ///
     /// The exit code is that of the worst step, or 8 if the backup is damaged.
     Rehearse(Box<rehearse::Rehearse>),
@@ -162,13 +162,14 @@ enum Command {
     Fmt(list::Fmt),
 }
 
-/// Parses and executes the process's command line. Scripts may name what the registry has.
+/// Parses and executes the process's command line. Scenarios can use the workloads, nemeses and
+/// checkers in `registry`.
 pub fn main(registry: Registry) -> ExitCode {
     main_with(registry, hand_over)
 }
 
-/// Like [`main`], for a program that has a world on another simulator. Its provider can leave the
-/// other such worlds to [`hand_over`].
+/// Like [`main`], for a program that contains the world `turmoil` or `madsim`. `hosted` creates
+/// that world, and can delegate the other one to [`hand_over`].
 pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     if let Some(commit) = option_env!("DETSIM_COMMIT") {
         binary::set_commit(commit);
@@ -178,7 +179,7 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
     }
     let mut words = Vec::from_iter(std::env::args_os());
-    // `git bisect run` would take the usual exit code of an error for a bad commit.
+    // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit".
     let is_for_git = words
         .iter()
         .filter_map(|word| word.to_str()?.split('=').next())

@@ -42,22 +42,23 @@ impl ColourArgs {
     }
 }
 
-/// A line for each scenario with runs that fall short of their command's demands.
+/// Returns a line for each scenario with runs that became undecided because they did not meet the
+/// command's demands.
 pub fn overruled(runs: &[RunSummary]) -> String {
     let mut told = BTreeSet::new();
     let firsts = runs.iter().filter(|run| run.overruled.is_some() && told.insert(&run.scenario));
     firsts.map(|run| failure_line(run) + "\n").collect()
 }
 
-/// A command's runs and its [own cases](own_case) as JUnit XML. A CI server may read nothing else,
-/// so an interrupted command has a case that fails.
+/// Renders a command's runs, and its verdicts about the whole job ([`own_case`]), as JUnit XML. A
+/// CI server may read nothing else, so an interrupted command gets an extra case that fails.
 pub fn junit(runs: &[RunSummary], own: &[RunSummary]) -> String {
     let interrupted = interrupt::is_requested()
         .then(|| own_case("interrupted", Verdict::Undecided, INTERRUPTED.to_owned()));
     junit::xml(&[runs, own, interrupted.as_slice()].concat())
 }
 
-/// The path of a job's main report, if that could be written.
+/// The path of a job's main report, if that file was written.
 pub fn index(conclusion: &Conclusion) -> Option<String> {
     let file = conclusion.directory.join("index.html");
     file.is_file().then(|| shown(&file))

@@ -1,8 +1,8 @@
 //! Keeps an option that names an output file from destroying a file of the user's.
 //!
-//! Such an option may replace only a file of the kind that it writes, and never one that another
-//! argument names. It also replaces nothing if an input is of that same kind: a shell turns
-//! `shrink --out kept/*.scenario` into a command that has the first scenario only as its output.
+//! Such an option may replace only a file of the kind that it writes, and never a file that another
+//! argument names. It also replaces nothing if an input is of that same kind. The reason is that a
+//! shell expands `shrink --out kept/*.scenario` so that the first scenario becomes the output.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -14,17 +14,17 @@ use detsim_campaign::{Context, Usage, shown};
 
 /// An option that names an output file.
 struct Output {
-    /// The name of its field.
+    /// The name of the option's field, by which clap identifies it.
     id: &'static str,
     option: &'static str,
-    /// What it writes.
+    /// The kind of file that the option writes, for messages.
     kind: &'static str,
-    /// Whether the beginning of a file is of that kind.
+    /// Recognizes a file of that kind by its beginning.
     is_own: fn(&str) -> bool,
 }
 
 const JUNIT: &str = "junit";
-/// How the head of our HTML reports goes on to their title.
+/// The text that precedes the title in every HTML report of detsim.
 const BEFORE_TITLE: &str = r#"<meta name="color-scheme" content="light dark"><title>"#;
 
 const OUTPUTS: [Output; 6] = [
@@ -50,7 +50,7 @@ const OUTPUTS: [Output; 6] = [
         id: "bundle",
         option: "--bundle",
         kind: "bundle",
-        // The first two bytes of gzip, of which the second is not UTF-8.
+        // These are gzip's two magic bytes. The second is not valid UTF-8, so it was replaced.
         is_own: |text| text.starts_with("\u{1f}\u{fffd}"),
     },
     Output {
@@ -70,11 +70,13 @@ const OUTPUTS: [Output; 6] = [
     },
 ];
 
-/// So many bytes of a file show its kind.
+/// How many bytes of a file are read to recognize its kind.
 const HEAD: u64 = 256 << 10;
 
-/// Fails if the command would overwrite a file that it must not. Otherwise it removes an old JUnit
-/// report, because the command can end before it writes one, and a CI server must not find the old.
+/// Fails if the command would overwrite a file that it must not overwrite.
+///
+/// Otherwise it removes an old JUnit report. The command may end before it writes a new report, and
+/// a CI server must not then read the old one.
 pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     if let Some((_, inner)) = matches.subcommand() {
         return prepare(context, inner);
@@ -107,7 +109,7 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     let is_dry = matches!(matches.try_get_one("dry_run"), Ok(Some(&true)));
     if let Some(old) = file_of(JUNIT).filter(|file| file.is_file() && !file.is_symlink() && !is_dry)
     {
-        // If it cannot be replaced either, the command says so.
+        // If the file cannot be removed, writing the new report fails later and says why.
         let _ = fs::remove_file(old);
     }
     Ok(())
@@ -125,7 +127,7 @@ fn other_arguments(
     matches: &ArgMatches,
     own: &str,
 ) -> impl Iterator<Item = PathBuf> {
-    // The values of a group of options are the names of its members.
+    // clap also lists groups of options, whose values are option names and not files.
     let others = matches
         .ids()
         .filter(move |id| *id != own && matches.try_get_many::<clap::Id>(id.as_str()).is_err());
@@ -138,7 +140,9 @@ fn other_arguments(
     })
 }
 
-/// The beginning of a regular file that is not empty. One that cannot be read is of no kind.
+/// Reads the beginning of a file. `None` unless it is a regular file that is not empty. For an
+/// unreadable file it returns the error's text, which matches no kind, so that the file is
+/// protected.
 fn head(file: &Path) -> Option<String> {
     file.metadata().ok().filter(|found| found.is_file() && found.len() > 0)?;
     let mut bytes = Vec::new();

@@ -10,8 +10,9 @@ use clap::{ArgMatches, Command};
 const COMMANDS: [(&str, &str); 3] =
     [("size", "bench --outages"), ("explain", "replay --explain"), ("diff", "replay --diff")];
 
-/// Each old option, and the words that replace it. `{}` stands for its value. After `=`, it stands
-/// for each of the values in a list. A word before the option limits the row to that command.
+/// Each old option, and the words that replace it. `{}` stands for the option's value. If `{}`
+/// follows `=`, the replacement is repeated for each item of a comma-separated value. A word before
+/// the old option limits the row to that command.
 const OPTIONS: &[(&str, &str)] = &[
     ("--strict", "--fail-on caveats"),
     ("--fail-on-remarks", "--fail-on remarks"),
@@ -63,8 +64,8 @@ const OPTIONS: &[(&str, &str)] = &[
 const BRANCHES: &str = "`--branches` was removed. To crash a member at each of its disk \
                         operations, use `detsim enumerate`.\n";
 
-/// Parses a command line, which begins with the program's name. Its old spellings are replaced in
-/// place, and `tell` gets a sentence for each.
+/// Parses a command line that begins with the program's name. Old spellings are replaced in
+/// `words`, and `tell` gets a sentence for the user about each.
 pub fn parse(
     cli: &Command,
     words: &mut Vec<OsString>,
@@ -74,7 +75,7 @@ pub fn parse(
     if let Some((old, new)) =
         COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|it| it == old))
     {
-        // `help` takes a command without its options.
+        // `detsim help` accepts only a command's name, without its options.
         let count = if at == 1 { usize::MAX } else { 1 };
         words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
         tell(format!("`{old}` is now written `{new}`"));
@@ -118,7 +119,8 @@ fn has_options(cli: &Command, words: &[OsString], new: &[String]) -> bool {
     options.all(|option| command.get_arguments().any(|known| known.get_long() == Some(option)))
 }
 
-/// Which words an old option takes up, and what replaces them.
+/// Finds an old option in `words`. Returns the range of words that it occupies, and the words that
+/// replace them.
 fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usize>, Vec<String>)> {
     let text = |at: usize| words.get(at)?.to_str();
     let at = (1..words.len())

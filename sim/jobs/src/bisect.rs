@@ -1,7 +1,8 @@
 //! Finds the release or commit of etcd that introduced a failure, or fixed it.
 //!
-//! A failure may need several seeds. So one failed run proves that a build has it, but a build
-//! passes only after so many runs that the failure would very likely have shown.
+//! A failure may appear only with some seeds. One failed run therefore proves that a build has the
+//! bug, but a build passes only after so many runs that the failure would very likely have
+//! appeared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +22,8 @@ const FAILURES: u64 = 6;
 pub struct Options {
     /// A scenario's name or file, or a plan.
     pub scenario: String,
-    /// The failure, as `CHECKER/RULE`. `None` means the one that best tells the first build from
-    /// the last, or any failure if there is only one build.
+    /// The failure, as `CHECKER/RULE`. `None` means the failure that best distinguishes the first
+    /// build from the last, or any failure if there is only one build.
     pub finding: Option<String>,
     /// The seeds that each build may be given. A plan's own seed comes first, and counts as one.
     pub seeds: Seeds,
@@ -31,17 +32,17 @@ pub struct Options {
 /// What the runs of one build have shown.
 #[derive(Clone, Debug, Serialize)]
 pub struct Tested {
-    /// Its release, or the path of its binary.
+    /// The build's release, or the path of its binary.
     pub build: String,
-    /// Whether it has the failure; `None` if that is unknown.
+    /// Whether the build has the failure, or `None` if that is unknown.
     pub fails: Option<bool>,
-    /// How many runs it has had.
+    /// The number of runs.
     pub runs: u64,
-    /// How many of them have passed.
+    /// The number of runs that passed.
     pub passed: u64,
-    /// The seeds of the runs that had each finding, even if it was accepted.
+    /// For each finding, the seeds of the runs that had it. Accepted findings are included.
     pub findings: BTreeMap<String, BTreeSet<u64>>,
-    /// The same in a few words.
+    /// The result in a few words, for the terminal.
     #[serde(skip)]
     pub text: String,
 }
@@ -51,9 +52,10 @@ pub struct Tested {
 pub struct Change {
     /// The failure that was looked for.
     pub finding: String,
-    /// Whether the failure begins with this change. Otherwise it ends.
+    /// True if the change introduces the failure, and false if it fixes the failure.
     pub fails: bool,
-    /// The first build after the change. There are several if some of them are unknown.
+    /// The first build after the change. If some builds could not be tested, this lists all
+    /// candidates.
     pub first_is_among: Vec<String>,
 }
 
@@ -65,13 +67,13 @@ struct Build {
     choice: Option<Choice>,
     runs: u64,
     passed: u64,
-    /// The seeds of the runs that had each finding, even if it was accepted.
+    /// For each finding, the seeds of the runs that had it. Accepted findings are included.
     findings: BTreeMap<String, BTreeSet<u64>>,
-    /// The findings that have named a failed run.
+    /// The findings that were the primary finding of a failed run.
     primary: BTreeSet<String>,
-    /// Why a run did not pass, or why none was possible.
+    /// Why the first unsuccessful run did not pass, or why the build is unavailable.
     obstacle: Option<String>,
-    /// What its runs have avoided because of known defects.
+    /// The requests that the workloads left out to avoid known bugs of this build.
     avoided: BTreeSet<String>,
 }
 
@@ -97,7 +99,7 @@ impl Build {
         self.obstacle.get_or_insert(format!("seed {seed} {why}"));
     }
 
-    /// The seeds that had a finding, or any failure.
+    /// The seeds whose runs had this finding. With `None`, the seeds whose runs had any failure.
     fn failed(&self, finding: Option<&str>) -> BTreeSet<u64> {
         let is_meant = |name: &String| finding.map_or(self.primary.contains(name), |it| it == name);
         self.findings
@@ -112,12 +114,13 @@ impl Build {
 struct Tester<'a> {
     options: &'a Options,
     scenario: Loaded,
-    /// The sandbox, with the scenario's own servers after the first.
+    /// Selects the sandbox. Its servers are the scenario's second and further ones, because the
+    /// build under test becomes the first.
     context: Context,
 }
 
 impl<'a> Tester<'a> {
-    /// Refuses whatever would give every build the same wrong result.
+    /// Loads the scenario. Fails on a mistake that would give every build the same wrong result.
     fn new(context: &Context, options: &'a Options) -> Result<Tester<'a>, Usage> {
         let scenario = context.library().one(&options.scenario)?;
         if scenario.expects_finding() && !context.criteria.fails_on(FINDINGS) {
@@ -170,9 +173,9 @@ impl<'a> Tester<'a> {
         true
     }
 
-    /// Runs a build until it is clear whether it fails. It passes with `needed`
-    /// passed runs. A run that is skipped or fails otherwise proves nothing, so at most a
-    /// third of the runs may be such.
+    /// Runs a build until it fails, or until `needed` runs have passed. A run that is skipped or
+    /// fails for another reason proves nothing. If more than `needed / 2` runs do that, the result
+    /// is unknown.
     fn test(&self, build: &mut Build, finding: Option<&str>, needed: u64) -> Tested {
         let is_open =
             |build: &Build| build.passed < needed && build.runs - build.passed <= needed / 2;
@@ -195,8 +198,8 @@ impl<'a> Tester<'a> {
         Tested { build: build.name.clone(), fails, runs, passed, findings, text }
     }
 
-    /// Runs the first and the last build until a finding tells them apart. Returns that finding and
-    /// the number of passed runs that rules it out.
+    /// Runs the first and the last build until a finding distinguishes them. Returns that finding,
+    /// and how many runs must pass to rule it out.
     fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
         loop {
             let has_more = self.run_more(&mut ends[0]) & self.run_more(&mut ends[1]);
@@ -232,7 +235,7 @@ impl<'a> Tester<'a> {
 /// release, a range like `3.5.0..3.5.16`, or the path of a binary. `on_build` gets each result at
 /// once, because the next build may take minutes to compile.
 ///
-/// Returns `None` unless one of the first and the last build fails, and the other passes.
+/// Returns `None` if the first and the last build do not have opposite results.
 ///
 /// # Errors
 ///
@@ -281,7 +284,8 @@ pub fn bisect(
     Ok(Some(Change { finding, fails: new, first_is_among: names[before + 1..=after].to_vec() }))
 }
 
-/// Tests one build for a failure that shows with `per_10k` of 10,000 seeds.
+/// Tests one build for a failure that appears with `per_10k` of 10,000 seeds on a build with the
+/// bug.
 ///
 /// # Errors
 ///
@@ -321,8 +325,9 @@ fn expand(argument: &str) -> Result<Vec<String>, Usage> {
     }
 }
 
-/// How many runs in a row must pass to rule out a failure that showed in `failed` of `runs`. The
-/// rate is only an estimate, so each run's odds follow Laplace's rule of succession.
+/// How many runs in a row must pass to rule out a failure that appeared in `failed` of `runs`. The
+/// failure rate is only an estimate, so the probability of each pass follows Laplace's rule of
+/// succession.
 fn runs_needed(failed: u64, runs: u64) -> u64 {
     let mut risk = 1.0;
     let mut passed = 0;
@@ -333,8 +338,10 @@ fn runs_needed(failed: u64, runs: u64) -> u64 {
     passed
 }
 
-/// A binary search among `count` builds, of which the first is old and the last is new. Returns the
-/// last that is known to be old, and the first that is known to be new.
+/// Does a binary search among `count` builds, of which the first is before the change and the last
+/// is after it. `is_new` returns `None` for a build that cannot be tested. Returns the indices of
+/// the last build that is known to be before the change, and of the first that is known to be after
+/// it.
 fn search(
     count: usize,
     mut is_new: impl FnMut(usize) -> Result<Option<bool>, Usage>,

@@ -5,7 +5,8 @@ use detsim_record::{RunRecord, Verdict};
 use detsim_reports::sweep::requests::Table;
 use detsim_results::run_summary::RunSummary;
 
-/// A test case for a verdict that is the whole job's, and no single run's.
+/// Creates a test case for a verdict about the whole job, such as a missing shard, that belongs to
+/// no single run.
 pub fn own_case(name: &str, verdict: Verdict, explanation: String) -> RunSummary {
     let empty = RunSummary::of(&RunRecord::of(name, 0));
     RunSummary { verdict, explanation, command: String::new(), ..empty }
@@ -18,7 +19,8 @@ pub fn failure_line(summary: &RunSummary) -> String {
     format!("{} in {scenario} with seed {seed}: {explanation}", failure.trim_end())
 }
 
-/// The table of all requests by all outcomes, for a report of which have occurred.
+/// The table of all kinds of requests and all of their outcomes. Reports mark which combinations
+/// have occurred.
 pub(crate) fn request_table() -> Table<'static> {
     Table { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
 }

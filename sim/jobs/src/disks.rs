@@ -11,10 +11,10 @@ use detsim_campaign::{About, Usage};
 
 use crate::settings::{self, ANY, Legal};
 
-/// The bytes per second of a disk, unless the user says otherwise. Amazon's gp3 volumes have this.
+/// The default bandwidth of a disk in bytes per second, which is that of Amazon's gp3 volumes.
 pub(crate) const USUAL_BANDWIDTH: u64 = 125 << 20;
 
-/// What a sync takes unless an option says otherwise.
+/// The default range of a sync's latency.
 const USUAL_SYNC: (Duration, Duration) = (Duration::from_micros(300), Duration::from_micros(1_500));
 
 const LIMITS: [Legal; 4] = [
@@ -29,13 +29,14 @@ const LIMITS: [Legal; 4] = [
 pub struct Disk {
     /// The least and the greatest latency of a sync.
     pub sync: Option<(Duration, Duration)>,
-    /// The limits of the statement `disk ... usual`, such as `iops=3000`. A word that is no such
-    /// setting names a file for [`read_disk`].
+    /// The limits of the statement `disk ... usual`, such as `iops=3000`. Any other word is the
+    /// name of a file for [`read_disk`].
     pub settings: Vec<String>,
 }
 
 impl Disk {
-    /// Its model. Of 10,000 syncs, `tail` take twice as long.
+    /// Builds the disk's model. `tail` is the probability, in parts of 10,000, that a sync takes
+    /// twice as long.
     pub(crate) fn model(&self, tail: Option<u32>) -> Result<DiskModel, Usage> {
         let wrong = |why: &str| Err(Usage(format!("--disk: {why}")));
         let (file, limits) = settings::read("--disk", &self.settings, &LIMITS)?;
@@ -74,7 +75,7 @@ impl Disk {
 ///
 /// # Errors
 ///
-/// If the file is neither fio's JSON nor a page of etcd's metrics.
+/// If the file is neither fio's JSON output nor a copy of etcd's `/metrics`.
 pub fn read_disk(file: &Path) -> Result<DiskModel, Usage> {
     let text = std::fs::read_to_string(file).in_file(file)?;
     let Syncs { percentiles, bandwidth, iops, .. } = disk::read(&text).in_file(file)?;
@@ -82,7 +83,7 @@ pub fn read_disk(file: &Path) -> Result<DiskModel, Usage> {
     Ok(DiskModel { sync, bandwidth, iops, ..DiskModel::default() })
 }
 
-/// The statement that gives all members such a disk; `None` if the model says nothing.
+/// The statement that gives all members such a disk. `None` if the model is the default.
 pub fn usual_disks(model: DiskModel) -> Option<String> {
     let is_described = model != DiskModel::default();
     is_described.then(|| Statement::Do(Action::UsualDisk(vec![Target::All], model)).to_string())

@@ -1,6 +1,6 @@
-//! Each job of detsim as a function. It takes a [`Context`] and plain options, writes its reports
-//! into a directory, and returns its results. Nothing here parses a command line or prints: a job
-//! shows its progress through the context's `Monitor`.
+//! Each job of detsim as a function. A job takes a [`Context`] and plain options, writes its
+//! reports into a directory, and returns its results. Nothing here parses a command line or prints:
+//! a job shows its progress through the context's `Monitor`.
 //!
 //! ```
 //! use detsim_jobs::{Context, Seeds, sweep};
@@ -17,7 +17,8 @@
 //! # }
 //! ```
 //!
-//! A run that fails is a result. [`Usage`] is the error of a job that cannot do its work.
+//! A run that fails is part of the result. A job returns the error [`Usage`] only if it cannot do
+//! its work.
 
 pub mod bench;
 pub mod bisect;

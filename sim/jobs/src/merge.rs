@@ -9,21 +9,21 @@ use detsim_campaign::{About, Campaign, Context, Demands, Gate, OutputDirectory, 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};
 
-/// What the shards were parts of.
+/// The result of merging shards.
 pub enum Merged {
-    /// A sweep.
+    /// The shards were parts of a sweep.
     Sweep(Box<Swept>),
-    /// A night, which is now in the archive.
+    /// The shards were parts of a nightly run, which is now in the archive.
     Night(Box<Nights>),
 }
 
-/// Combines the shards in `directories` into the result that a single machine would have had. Only
-/// the shards of a night use the `archive`.
+/// Combines the shards in `directories` into the result that a single machine would have had.
+/// `archive` is used only for the shards of a nightly run.
 ///
 /// # Errors
 ///
-/// If a directory holds no sweep, the sweeps do not belong together, or the criteria would have
-/// judged their runs differently.
+/// If a directory holds no sweep, the sweeps do not belong together, or the context's criteria
+/// would have changed how their runs were checked.
 pub fn merge(
     context: &Context,
     directories: &[PathBuf],
@@ -38,7 +38,7 @@ pub fn merge(
     let own = Demands::new(&context.criteria, scenarios)?;
     recorder.head.demands.admit(&own)?;
     recorder.head.demands.add(own);
-    // What is left are the files of failed runs.
+    // The merge writes these files anew. All other files belong to failed runs, and are copied.
     let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.directory.path();
     for from in directories {

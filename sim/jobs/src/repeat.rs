@@ -11,11 +11,11 @@ use detsim_campaign::{Choice, Context, Job, Keep, interrupt};
 use detsim_process::Scratch;
 use detsim_results::run_summary::RunSummary;
 
-/// Does a run again, and returns it with its trace if that is kept.
+/// Does a run again. Returns its summary, and its trace if `keep` asks for that.
 ///
 /// # Errors
 ///
-/// With a sentence, if the fresh process fails or reports no trace hash.
+/// If the fresh process fails or reports no trace hash. The error is a sentence for the user.
 pub fn repeat(
     context: &Context,
     job: &Job<'_>,
@@ -37,7 +37,7 @@ fn in_fresh_process(
 ) -> io::Result<(RunSummary, Vec<String>)> {
     let scratch = Scratch::create()?;
     let mut command = Command::new(program);
-    // In a group of its own, the process does not get Ctrl-C, which would look like its failure.
+    // In its own process group, the child does not get Ctrl-C, which would look like a failed run.
     command.process_group(0).arg("run");
     if matches!(job.scenario.form, Form::Drawn) {
         let file = scratch.join("again.scenario");
@@ -48,7 +48,7 @@ fn in_fresh_process(
     }
     command.args(["--seed", &job.seed.to_string(), "--json", "--jobs", "1", "--out"]);
     command.arg(scratch.join("out"));
-    // The arguments have all of the criteria, and no file may add to them.
+    // The arguments already contain all criteria, so the file of muted failures must not add any.
     command.args(local_arguments(choice.of(&job.scenario.name))).arg("--muted=/dev/null");
     let trace = scratch.join("trace");
     if keep == Keep::Trace {
@@ -69,8 +69,8 @@ fn in_fresh_process(
     Ok((run, trace.lines().map(str::to_owned).collect()))
 }
 
-/// The arguments that select a world, with each server by its path. Printed commands name a release
-/// by its version, but a release that the user has given by its path may be in no cache.
+/// The arguments that select a world, with each server named by its path. Printed commands name a
+/// release by its version, but that would not find a binary that is not in detsim's cache.
 fn local_arguments(choice: &Choice) -> Vec<String> {
     let mut arguments = choice.arguments();
     for server in choice.environment().iter().flat_map(|environment| &environment.servers) {

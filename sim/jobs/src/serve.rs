@@ -11,22 +11,22 @@ use detsim_campaign::{Context, Gate, Loaded, OutputDirectory, Usage, interrupt, 
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 
-/// How long the cluster stays after the scenario's last line, unless it is interrupted.
+/// How long the cluster keeps running after the scenario's last line, unless a signal arrives.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The result of [`serve`].
 #[derive(Debug)]
 pub struct Served {
-    /// What has happened.
+    /// The record of everything that happened.
     pub record: RunRecord,
-    /// Its summary, with the verdict that the context's criteria give it.
+    /// The run's summary, with the verdict that the context's criteria give it.
     pub summary: RunSummary,
-    /// The path of its HTML report; `None` if the scenario was skipped.
+    /// The path of the HTML report, or `None` if the scenario was skipped.
     pub report: Option<String>,
 }
 
-/// Plays a scenario on real processes until a signal arrives, and checks what has happened until
-/// then. `announce` gets the cluster's endpoints, and each fault as it begins.
+/// Runs a scenario on real processes until a signal arrives, and then checks the history.
+/// `announce` gets the cluster's endpoints, and each fault as it begins.
 ///
 /// # Errors
 ///
@@ -50,7 +50,7 @@ pub fn serve(
         .note(&format!("serving {name} with seed {seed}; Ctrl-C stops it and checks the history"));
     let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
     let record = run_in(&watched, &scenario, seed);
-    // This command has only one world, and no option for it.
+    // `detsim serve` has no `--world` option, so the printed command must not contain one.
     let arguments = choice.arguments();
     let implied = ["--world", choice.kind().name].map(str::to_owned);
     let arguments = arguments.strip_prefix(&implied).unwrap_or(&arguments);
@@ -63,7 +63,7 @@ pub fn serve(
     Ok(Served { record, summary, report })
 }
 
-/// The scenario with a wait at its end, and with all checkers unless it names some.
+/// Makes a scenario wait at its end, and adds `check all` unless it has a `check` line.
 fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
     let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));

@@ -1,5 +1,5 @@
-//! Reads the lists that describe a load or a disk, such as `1000/s,reads=10%,size=4KB`. Their
-//! settings have the names and values that they have in scenarios.
+//! Parses the comma-separated lists that describe a load or a disk, such as
+//! `1000/s,reads=10%,size=4KB`. The settings have the same names and values as in scenarios.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -13,8 +13,9 @@ pub type Legal = (&'static str, ValueType, RangeInclusive<u64>);
 /// The range of a setting that needs no limits.
 pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
-/// Returns the last word that is no setting, and the settings from the last to the first. So a
-/// later word overrides an earlier one.
+/// Parses the words of a list. Returns the last word that is not a setting, such as `1000/s`, and
+/// the settings in reverse order. A lookup finds the first match, so a later word overrides an
+/// earlier one.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! Reduces a failing run to a small scenario: one that the user names, or those of a whole job.
+//! Reduces failing runs to small scenarios: either one run that the user names, or the failures of
+//! a whole job.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::source::{Source, find};
 
 /// How many seeds are searched for a failure if none is given.
 const SEEDS: u64 = 100;
-/// Maximum number of failure signatures shrunk automatically, worst first.
+/// The most kinds of failure that are shrunk automatically, worst first.
 const KINDS_MAX: usize = 5;
 
 /// What to shrink.
@@ -40,14 +41,15 @@ pub struct Options {
 pub struct Shrunk {
     /// The small scenario.
     pub text: String,
-    /// Where it was saved.
+    /// The file in which the scenario was saved.
     pub file: PathBuf,
     /// Whether time ran out, so that a smaller scenario may fail too.
     pub is_unfinished: bool,
 }
 
-/// Shrinks the shortest run of each failure within the `budget`, from its plan in the campaign's
-/// directory, and saves the result there. A run that cannot be shrunk is left as it is.
+/// Shrinks the shortest run of each kind of failure, with `budget` for each. It reads the run's
+/// plan from the campaign's directory, and saves the result there. A run that cannot be shrunk is
+/// left as it is.
 pub(crate) fn shrink_failures(
     context: &Context,
     runs: &mut [RunSummary],
@@ -165,7 +167,7 @@ fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRec
     Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }
 
-/// Pins the lines that contain `text`.
+/// Marks the lines that contain `text`, so that shrinking keeps them.
 fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
     let has_it =
         |line: &&mut Line| Line { comment: None, ..(**line).clone() }.to_string().contains(text);

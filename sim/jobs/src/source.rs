@@ -39,7 +39,8 @@ pub(crate) fn find(
     if is_record(path) {
         return Ok((named, Some(read_record(path)?)));
     }
-    // A report keeps a record beside its plan and its report. An edited plan is another run.
+    // A report directory has the record beside the plan. The record is used only if the plan still
+    // has the same statements, because an edited plan is a different run.
     let beside = read_record(&path.with_extension("json")).ok();
     let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
     let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
@@ -55,7 +56,8 @@ pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
     RunRecord::from_json(&text).about("cannot be read as a run record").in_file(path)
 }
 
-/// Lists the programs of a bundle, and asks whether they may run, unless it is trusted.
+/// Lists the programs that a bundle would run. Unless the bundle is trusted, asks the user for
+/// permission, and fails without it.
 fn confirm(context: &Context, source: &Source, programs: &[String]) -> Result<(), Usage> {
     if programs.is_empty() {
         return Ok(());

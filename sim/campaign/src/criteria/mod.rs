@@ -1,8 +1,9 @@
-//! What counts as a failure. The user moves that line with two lists of words, `--accept` and
-//! `--fail-on`, which the file of muted failures can extend.
+//! Decides what counts as a failure. The user adjusts that with the words of `--accept` and
+//! `--fail-on`, and can also put those words into the file of muted failures.
 //!
-//! Some words change how one run is judged. Those are written into its script, so that a saved plan
-//! replays with the same verdict. The others concern a whole job, and become its `Demands`.
+//! Some words change how a single run is checked. They are written into the run's script, so that
+//! its saved plan replays with the same verdict. The other words concern a whole job, and become
+//! its `Demands`.
 
 pub mod muted;
 
@@ -20,34 +21,42 @@ use detsim_record::{Policy, Unknown};
 use self::muted::Mutes;
 use crate::Usage;
 
-/// In `--accept`, it takes back what generated scenarios accept by default.
+/// `--accept none` stops generated scenarios from accepting unfixed bugs of etcd, which they do by
+/// default.
 const NONE: &str = "none";
 
-/// Accepted as `untested=SCENARIO`: a scenario that is always skipped, or that checks nothing.
+/// `--accept untested=SCENARIO` allows a scenario to be always skipped, or to check nothing.
 pub const UNTESTED: &str = "untested";
-/// Accepted as `step=NAME`: a step of a rehearsal that does not pass.
+/// `--accept step=NAME` allows a step of a rehearsal to fail.
 pub const STEP: &str = "step";
-/// Accepted as `field=NAME`: an unknown field in the operations of another tool's history.
+/// `--accept field=NAME` ignores an unknown field in the operations of another tool's history.
 pub const FIELD: &str = "field";
 
-/// Fails a run that was skipped, hit an accepted defect, or has a remark or a warning.
+/// `--fail-on caveats` fails a run that was skipped, hit an accepted bug, or has a remark or a
+/// warning.
 pub const CAVEATS: &str = "caveats";
-/// Fails a run that has a remark.
+/// `--fail-on remarks` fails a run that has a remark, which is a note that it tested less than its
+/// scenario suggests.
 pub const REMARKS: &str = "remarks";
-/// Fails a run that has a warning about an application, and a step of a rehearsal that has one.
+/// `--fail-on warnings` fails a run that has a warning about an application, and a step of a
+/// rehearsal that has a warning.
 pub const WARNINGS: &str = "warnings";
-/// Fails a run that has a finding, even if its scenario expects or allows that.
+/// `--fail-on findings` fails a run that has a finding, even if its scenario expects or allows the
+/// finding.
 pub const FINDINGS: &str = "findings";
 
 /// What the user accepts, and what else must fail. The default changes no verdict.
 #[derive(Clone, Debug, Default)]
 pub struct Criteria {
-    /// Known defects, and causes of unknown answers.
+    /// The accepted known bugs of etcd, and the accepted causes of responses that the checkers
+    /// cannot interpret.
     pub(crate) accepted: BTreeSet<String>,
-    /// The accepted words of the form `KIND=NAME`, and whether each is from the file.
+    /// The accepted words of the form `KIND=NAME`, each with whether it comes from the file of
+    /// muted failures.
     named: Vec<(String, bool)>,
+    /// The words of `--fail-on`.
     failing: BTreeSet<String>,
-    /// The file, which also names the failures that nights have met before.
+    /// The file of muted failures.
     pub known: Mutes,
 }
 
@@ -105,14 +114,15 @@ impl Criteria {
         self.named.iter().filter_map(move |(word, _)| name_in(word, kind))
     }
 
-    /// Those of them that are not from the file. The file serves all jobs, so it may name what one
-    /// job does not have.
+    /// The accepted names of one kind that were given on the command line. Only these must exist in
+    /// the job: the file of muted failures serves all jobs, so it may name what this job lacks.
     pub fn given<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
         let given = self.named.iter().filter(|(_, is_from_file)| !is_from_file);
         given.filter_map(move |(word, _)| name_in(word, kind))
     }
 
-    /// These criteria for a world without real servers, in which no known defect can occur.
+    /// Removes the accepted bugs of etcd, for a world in which no known bug is recognized. The
+    /// accepted causes of unknown responses stay.
     pub(crate) fn without_defects(mut self) -> Criteria {
         self.accepted.retain(|word| Unknown::ALL.iter().any(|cause| cause.name() == word));
         self
@@ -126,19 +136,20 @@ impl Criteria {
         self.fails_on(WARNINGS) || self.fails_on(rule)
     }
 
-    /// The accepted defects and causes, separated by commas.
+    /// The accepted bugs and causes of unknown responses, separated by commas. `None` if there are
+    /// none.
     pub fn accepted_defects(&self) -> Option<String> {
         joined(self.accepted.iter().map(String::as_str))
     }
 
-    /// The words that change how one run is judged, each after its option.
+    /// The words that change how a single run is checked, as pairs of an option and a word.
     pub(crate) fn of_one_run(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let accepted = self.accepted.iter().map(|word| ("--accept", word.as_str()));
         let failing = self.failing.iter().map(|word| ("--fail-on", word.as_str()));
         accepted.chain(failing.filter(|(_, word)| ![CAVEATS, REMARKS].contains(word)))
     }
 
-    /// The command-line options with which a replay is judged alike.
+    /// The command-line options with which a replay applies the same criteria.
     pub fn arguments(&self) -> Vec<String> {
         let option = |flag: &str| {
             let words = self.of_one_run().filter(|(own, _)| *own == flag).map(|(_, word)| word);
@@ -147,12 +158,13 @@ impl Criteria {
         ["--accept", "--fail-on"].into_iter().filter_map(option).flatten().collect()
     }
 
-    /// The `option accept=` of generated scenarios.
+    /// The value of `option accept=` in generated scenarios.
     pub(crate) fn of_generated(&self) -> Option<String> {
         joined(self.defects().chain((!self.accepted.contains(NONE)).then_some(Options::UNFIXED)))
     }
 
-    /// A script whose runs are judged by these criteria.
+    /// Writes these criteria into a script, by adding options and removing the lines that excuse
+    /// findings.
     pub fn apply<'a>(&self, script: &'a Script) -> Cow<'a, Script> {
         let options = Options::of(script, 0);
         let mut script = Cow::Borrowed(script);
@@ -191,7 +203,7 @@ fn name_in<'a>(word: &'a str, kind: &str) -> Option<&'a str> {
     word.strip_prefix(kind)?.strip_prefix('=')
 }
 
-/// A script in which the warning with this rule is a failure.
+/// Returns a copy of a script in which the warning with this rule is a failure.
 pub fn failing_on(script: &Script, rule: &str) -> Script {
     let criteria = Criteria { failing: BTreeSet::from([rule.to_owned()]), ..Criteria::default() };
     criteria.apply(script).into_owned()
@@ -212,8 +224,8 @@ fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     (!names.is_empty()).then(|| Vec::from_iter(names).join(","))
 }
 
-/// Fails unless this names a cause of unknown answers, or a defect of some release, so that one
-/// list serves all releases.
+/// Fails unless `name` is a known bug of etcd or a cause of unknown responses. Bugs of any release
+/// are valid, so that the user can keep one list for all releases.
 pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
     let causes = || Unknown::ALL.iter().map(|cause| cause.name());
     let defects = || DEFECTS.iter().map(|defect| defect.name);

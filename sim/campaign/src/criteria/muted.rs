@@ -12,8 +12,8 @@ use detsim_results::nights::{FailureStatus, Night, failure_histories};
 use crate::paths::shown;
 use crate::{About, Usage};
 
-/// The files that are read unless another is named: today's, and that of version 0.2.0. Neither
-/// need exist.
+/// The files that are read unless the user names another: the current name, and the name that
+/// version 0.2.0 used. Neither file has to exist.
 const USUAL: [&str; 2] = ["detsim-muted.txt", "detsim-acknowledged.txt"];
 
 /// Begins a line with words for `--accept`.
@@ -21,7 +21,7 @@ pub(super) const ACCEPT: &str = "accept";
 /// Begins a line with words for `--fail-on`.
 pub(super) const FAIL_ON: &str = "fail-on";
 
-/// The file's content.
+/// The content of the file of muted failures.
 #[derive(Clone, Debug)]
 pub struct Mutes {
     /// The file to which the user should add lines.
@@ -32,10 +32,11 @@ pub struct Mutes {
 /// A line that is neither empty nor a comment.
 #[derive(Clone, Debug)]
 struct Line {
-    /// Its file and its number, as `FILE:NUMBER`.
+    /// The location of the line, as `FILE:NUMBER`.
     place: String,
-    /// What comes before the comment.
+    /// The text before the `#`.
     text: String,
+    /// The text after the `#`.
     reason: String,
 }
 
@@ -52,7 +53,7 @@ impl Default for Mutes {
 }
 
 impl Mutes {
-    /// Reads the named file, or the usual ones.
+    /// Reads the named file, or else the default files.
     ///
     /// # Errors
     ///
@@ -87,7 +88,8 @@ impl Mutes {
         self.lines.iter().filter(|line| ![ACCEPT, FAIL_ON].contains(&line.first_word()))
     }
 
-    /// The words of the lines that begin with `keyword`, each after its file and line number.
+    /// The comma-separated words of all lines that begin with `keyword`, as pairs of `FILE:NUMBER`
+    /// and the word.
     pub(super) fn words(&self, keyword: &str) -> impl Iterator<Item = (String, String)> {
         self.lines.iter().filter(move |line| line.first_word() == keyword).flat_map(move |line| {
             let words = line.text[keyword.len()..].split(',');
@@ -95,8 +97,8 @@ impl Mutes {
         })
     }
 
-    /// Fails if a line begins with a misspelt keyword. It would be taken for the name of a failure,
-    /// which only a nightly run looks at.
+    /// Fails if a line begins with a misspelt keyword. Such a line would otherwise count as the
+    /// name of a failure, and every command except `nightly` would silently ignore it.
     fn require_keywords(&self) -> Result<(), Usage> {
         for line in self.failures() {
             let word = line.first_word();
@@ -107,7 +109,8 @@ impl Mutes {
         Ok(())
     }
 
-    /// The reasons, by failure. Those of several lines are joined, so that any new line shows.
+    /// The reason for each muted failure, by the failure's name. If several lines name one failure,
+    /// their reasons are joined, so that adding a line always changes the result.
     pub fn reasons(&self) -> BTreeMap<String, String> {
         let mut reasons = BTreeMap::<String, String>::new();
         for Line { text, reason, .. } in self.failures() {
@@ -119,7 +122,8 @@ impl Mutes {
         reasons
     }
 
-    /// The lines that name no failure, or one that is over.
+    /// Returns a warning for each line that mutes nothing, because its failure is unknown, is
+    /// resolved, or belongs to a scenario that no longer runs.
     pub fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let failures = failure_histories(nights);
         let warnings = self.failures().filter_map(|Line { place, text: name, .. }| {
@@ -150,7 +154,8 @@ impl Mutes {
     }
 }
 
-/// The names of a failure. Its rule may have been renamed or split, but earlier nights keep theirs.
+/// All names that a line may mean. The failure's rule may have been renamed or split since the line
+/// was written, and older nightly runs in the archive still have the old name.
 fn names_of(failure: &str) -> Vec<String> {
     let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
     let successors = former_names().filter(|(former, _)| *former == rule);

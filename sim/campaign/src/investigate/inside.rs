@@ -1,5 +1,5 @@
-//! Looks inside a run at one moment: at goroutines, at disks, or with gdb. Each look repeats the
-//! run up to that moment, so it cannot change the run that is judged.
+//! Inspects a run at one moment: its goroutines, its disks, or a process under gdb. Each inspection
+//! repeats the run up to that moment, so it cannot disturb the run whose verdict is reported.
 
 use std::io;
 use std::path::{Component, Path};
@@ -19,9 +19,9 @@ use crate::{About, Usage, interrupt};
 /// A host at one moment.
 #[derive(Debug)]
 pub struct Host {
-    /// Its name.
+    /// The name of the member or application.
     pub name: MemberName,
-    /// What the names of its saved files begin with.
+    /// The prefix of the names of the files that [`Host::save`] writes.
     pub stem: String,
     /// The files on its disk.
     pub files: Vec<DiskFile>,
@@ -30,12 +30,12 @@ pub struct Host {
 }
 
 impl Host {
-    /// Its goroutines, with the likeliest causes of a hang first.
+    /// The host's goroutines, with the likeliest causes of a hang first.
     pub fn goroutines(&self) -> Vec<Goroutines> {
         goroutines::parse(&self.name.0, &self.dump)
     }
 
-    /// Writes its disk as the directory `STEM`, and its dump as `STEM.goroutines`.
+    /// Writes the host's disk as the directory `STEM`, and its goroutines as `STEM.goroutines`.
     ///
     /// # Errors
     ///
@@ -56,12 +56,13 @@ impl Host {
     }
 }
 
-/// The time of a run's primary finding, or of the first one that it expects.
+/// The time of a run's primary finding, or else of the first finding that its scenario expected.
 pub fn time_of_finding(record: &RunRecord) -> Option<Time> {
     Some(record.primary().or(record.expected.first())?.at.min(record.history.ended))
 }
 
-/// Repeats a run, and calls `look` when it reaches a time. The run goes on if `look` returns true.
+/// Repeats a run, and calls `look` when the run reaches the time `at`. The run continues only if
+/// `look` returns true.
 fn stop_at(
     job: &Job<'_>,
     choice: &Choice,
@@ -77,7 +78,7 @@ fn stop_at(
         if look.take_if(|_| world.now() >= at).is_some_and(|look| !look(world)) {
             return None;
         }
-        // The runner must not learn of the stop.
+        // The runner asked to advance to `until`, and must not see the extra stop at `at`.
         Some(if next < until && event == WorldEvent::Reached {
             advance(world, until)?
         } else {
@@ -88,7 +89,7 @@ fn stop_at(
     look.map_or(Ok(()), |_| Err(Usage(format!("--stop-at: the run ends earlier, at {ended} s; name a time before that"))))
 }
 
-/// All hosts of a run at a time.
+/// Repeats a run, and returns the state of all hosts at the time `at`.
 ///
 /// # Errors
 ///
@@ -113,7 +114,7 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
     Ok(hosts)
 }
 
-/// Does a run, and [explains its hang](explain_hang) if it has one.
+/// Does a run, and adds the goroutines to its record if it hangs. See [`explain_hang`].
 pub fn run_explained(job: &Job<'_>, choice: &Choice) -> RunRecord {
     let mut record = run_in(choice, job.scenario, job.seed);
     explain_hang(job, choice, &mut record);
@@ -151,7 +152,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
     gdb.and_then(|mut gdb| gdb.wait()).map(drop).about("--gdb")
 }
 
-/// Starts gdb, and waits until it has stopped the process.
+/// Starts gdb, and waits until gdb has attached to the process.
 #[allow(
     clippy::disallowed_methods,
     reason = "it waits for a real process, while the run stands still"
@@ -160,7 +161,7 @@ fn attach(GuestProcess { id, program, load_bias }: &GuestProcess) -> io::Result<
     interrupt::ignore_sigint();
     let mut gdb = Command::new("gdb");
     for command in [
-        // The guest kernel runs on these signals.
+        // The sandbox's guest kernel uses these signals, so gdb must pass them on.
         "handle SIGSYS SIGSEGV SIGVTALRM nostop noprint pass".to_owned(),
         "set confirm off".to_owned(),
         "set auto-load python-scripts off".to_owned(),

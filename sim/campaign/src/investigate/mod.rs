@@ -1,4 +1,5 @@
-//! Leads from a failure to its cause: carries it to another machine, and looks inside its members.
+//! Helps to find the cause of a failure: carries the run to another machine, and inspects its
+//! members.
 
 pub mod bundle;
 pub mod inside;

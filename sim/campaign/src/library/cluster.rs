@@ -1,4 +1,4 @@
-//! Makes a scenario of the files with which an operator runs etcd, such as a unit or a manifest.
+//! Turns deployment files, such as a systemd unit or a Kubernetes manifest, into a scenario.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ use super::{Form, Loaded, has_deployment_extension};
 use crate::paths::{is_bundle, shown, tidy_path};
 use crate::{About, Usage};
 
-/// How the comments begin that tell what was changed or assumed when the files were read.
+/// The prefix of the comments that say what detsim changed or assumed when it read the files.
 pub const CAVEAT: &str = "Note: ";
 
 /// The load under which the cluster's performance is measured.
 const LOAD: &str = "option accept=unfixed\nworkload kv rate=200/s\nwarm-up 1s\nrun 3s\ncheck all\n";
 
-/// Whether a name stands for deployment files: one, or several that are separated by commas. Unlike
-/// those, every scenario, plan, record and report has a `cluster` statement or a plan.
+/// Whether `name` is a deployment file, or several that are separated by commas. Any file counts
+/// that is not one of detsim's own: a scenario, plan, record, report or bundle.
 pub(crate) fn is_deployment(name: &str) -> bool {
     name.split(',').map(Path::new).all(|path| {
         let is_ours = |text: String| {
@@ -36,8 +36,9 @@ pub(crate) fn is_deployment(name: &str) -> bool {
     })
 }
 
-/// A warning for each deployment file in the named directories, unless it is named too. A directory
-/// stands only for its scenarios, because its other files may describe several clusters.
+/// Returns a warning for each deployment file that is in a named directory, but is not named
+/// itself. A directory selects only its scenarios, because its other files may describe several
+/// clusters.
 pub fn ignored(named: &[String]) -> Vec<String> {
     let entries = named.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
@@ -54,7 +55,7 @@ pub fn ignored(named: &[String]) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// If a file is missing or malformed, or says something that only running it could tell.
+/// If a file is missing or malformed, or has a setting whose value only running it would reveal.
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -67,8 +68,9 @@ pub fn read(request: Request) -> Result<Deployment, Usage> {
              member instead. {RUNNING}")))
 }
 
-/// The scenario of the cluster that some files describe. Each seed generates another script for it.
-/// Its own script is a benchmark.
+/// Loads the cluster that comma-separated deployment files describe, as a scenario. Each seed
+/// generates its own load and faults for that cluster. The `script` of the result is a benchmark of
+/// the cluster.
 pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     let name = Vec::from_iter(files.split(',').map(tidy_path)).join(",");
     let files = files.split(',').map(PathBuf::from).collect();

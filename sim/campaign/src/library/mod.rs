@@ -40,15 +40,15 @@ const ERRORS_MAX: usize = 10;
 pub struct Loaded {
     /// `partition/leader-isolated`, or a file's path as given.
     pub name: String,
-    /// The script. If it depends on the seed, this is only a sample: see `Choice::draw`.
+    /// The script. If it depends on the seed, this is only a sample: see [`crate::job::draw`].
     pub script: Script,
-    /// The lines of its header comment.
+    /// The lines of the file's first comment block.
     pub story: Vec<String>,
-    /// How its script depends on the seed.
+    /// How the script depends on the seed.
     pub form: Form,
-    /// The detsim that has recorded it, if it is a plan that says so.
+    /// The build of detsim that recorded the file, if it is a plan whose header names one.
     pub recorded_by: Option<Build>,
-    /// The workloads, nemeses and checkers with which it was parsed, and with which it runs.
+    /// The workloads, nemeses and checkers with which the scenario is parsed and run.
     pub registry: Registry,
 }
 
@@ -57,13 +57,13 @@ pub struct Loaded {
 pub enum Form {
     /// All seeds run the same script.
     Fixed,
-    /// Each seed makes the file's choices.
+    /// The file has random choices, and each seed resolves them.
     Choices(Arc<Template>),
     /// Each seed generates a scenario around this profile.
     Profile(Arc<SwarmProfile>),
     /// Each seed generates a load and faults for this cluster, which deployment files describe.
     Cluster(Arc<Cluster>),
-    /// The script was drawn for one seed, which is needed to draw it again.
+    /// The script was generated for one seed. Only that seed generates it again.
     Drawn,
 }
 
@@ -85,7 +85,7 @@ impl Loaded {
         Ok(Loaded::new(name, script, registry))
     }
 
-    /// Another script under this scenario's name.
+    /// Returns a scenario with the same name and another script.
     #[must_use]
     pub fn with_script(&self, script: Script) -> Loaded {
         Loaded::new(&self.name, script, self.registry)
@@ -96,13 +96,13 @@ impl Loaded {
         Loaded { form: Form::Drawn, ..Loaded::new(GENERATED, script, registry) }
     }
 
-    /// This scenario with the script that a seed has drawn from it.
+    /// Returns this scenario with the script that one seed has generated from it.
     #[must_use]
     pub fn drawn(&self, script: Script) -> Loaded {
         Loaded { story: self.story.clone(), form: Form::Drawn, ..self.with_script(script) }
     }
 
-    /// Its choices, if it has any that are not made yet.
+    /// The scenario's text with its random choices, if it has any that are still open.
     pub fn template(&self) -> Option<&Template> {
         match &self.form {
             Form::Fixed | Form::Drawn | Form::Cluster(_) => None,
@@ -111,17 +111,18 @@ impl Loaded {
         }
     }
 
-    /// Whether its file has a `profile` line.
+    /// Whether the scenario's file has a `profile` line.
     pub fn is_profile(&self) -> bool {
         matches!(self.form, Form::Profile(_))
     }
 
-    /// Whether each seed generates a scenario for it, as in a sweep.
+    /// Whether each seed generates a whole script from this scenario, which is then a profile or a
+    /// deployment.
     pub fn is_generator(&self) -> bool {
         matches!(self.form, Form::Profile(_) | Form::Cluster(_))
     }
 
-    /// Its canonical text, with its choices.
+    /// The scenario's text in the standard format, including its random choices.
     pub fn text(&self) -> String {
         self.template().map_or_else(|| self.script.to_string(), Template::to_string)
     }
@@ -132,7 +133,7 @@ impl Loaded {
         Vec::from_iter(prose.cloned()).join(" ")
     }
 
-    /// The capabilities that it needs of a world, with any seed.
+    /// The capabilities that a world must have to run this scenario with any seed.
     pub fn needs(&self) -> Vec<Capability> {
         if let Some(template) = self.template() {
             return template.needs().to_vec();
@@ -141,7 +142,8 @@ impl Loaded {
         needs.map(|need| need.capability).collect()
     }
 
-    /// Whether it is built into this program, and not the user's own.
+    /// Whether this scenario is built into detsim. A user's file with the same name and another
+    /// text is not.
     pub fn is_shipped(&self) -> bool {
         let mut namesakes = EMBEDDED.iter().filter(|(path, _)| name_of(path) == self.name);
         namesakes.any(|(_, text)| {
@@ -149,12 +151,14 @@ impl Loaded {
         })
     }
 
-    /// Whether one of these words is its name or its path, and not just its group.
+    /// Whether one of the words in `sought` is this scenario's name or path, and not just its
+    /// group.
     pub(crate) fn is_named_in(&self, sought: &[String]) -> bool {
         sought.iter().any(|it| *it == self.name || name_of(it) == self.name)
     }
 
-    /// Whether it passes only with a finding.
+    /// Whether the scenario has an `expect finding` line, and so passes only if a checker finds a
+    /// violation.
     pub fn expects_finding(&self) -> bool {
         self.script.statements().any(|(_, it)| matches!(it, Statement::Expect(Expect::Finding(_))))
     }
@@ -170,15 +174,16 @@ pub struct Library {
 
 #[derive(Debug)]
 struct Entry {
-    /// `disk/full`; the path if another scenario of the group has the same stem.
+    /// A name such as `disk/full`. If two scenarios would have the same name, each has its path
+    /// instead.
     name: String,
-    /// Below the library's directory, without the extension: `disk/space/full`.
+    /// The path below the library's directory, without the extension: `disk/space/full`.
     path: String,
     text: Text,
 }
 
 impl Entry {
-    /// Whether this is its name or its path, or a directory above it.
+    /// Whether `selected` is this entry's name, its path, or a directory above it.
     fn is_selected_by(&self, selected: &str) -> bool {
         self.name == selected || Path::new(&self.path).starts_with(selected) && !selected.is_empty()
     }
@@ -200,7 +205,7 @@ impl Entry {
     }
 }
 
-/// A path without the directories between its first and its last part.
+/// The name of the scenario at a path: `disk/space/full` becomes `disk/full`.
 fn name_of(path: &str) -> String {
     match (path.split_once('/'), path.rsplit_once('/')) {
         (Some((group, _)), Some((_, stem))) => format!("{group}/{stem}"),
@@ -269,9 +274,9 @@ impl Library {
         found.filter_map(Entry::file).collect()
     }
 
-    /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
-    /// or directory; all but the profiles if none is named. All deployment files together give one
-    /// scenario.
+    /// Loads scenarios by name, group (`planted`), subdirectory (`planted/raft`), file or
+    /// directory. If `sought` is empty, it loads all scenarios except the profiles. All deployment
+    /// files together become one scenario.
     ///
     /// # Errors
     ///
@@ -315,7 +320,7 @@ impl Library {
     }
 
     fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
-        // The user's directory may be named like a group.
+        // A directory of the user's takes precedence over a group with the same name.
         let files = Library::in_directory(Path::new(selected), self.registry).files();
         if !files.is_empty() {
             let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
@@ -360,7 +365,7 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     // A directory that cannot be read holds no scenarios.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        // Reports have scenarios too: those of failed runs.
+        // Output directories contain the scenarios of failed runs, which are not the user's tests.
         if path.ends_with("detsim-out") || path.join("sweep.jsonl").exists() {
             continue;
         }
@@ -404,7 +409,8 @@ pub(crate) fn load(
     Ok(loaded)
 }
 
-/// Parses a file of any form. Also returns scripts that together have all of its alternatives.
+/// Parses a scenario, plan or profile. Also returns sample scripts that together contain every
+/// alternative of its random choices.
 ///
 /// # Errors
 ///
@@ -442,7 +448,8 @@ pub fn canonical(file: &str, text: &str, registry: Registry) -> Result<String, U
     Ok(parse(file, file, text, registry)?.0.text())
 }
 
-/// A script's text, or the plan in a record or report of a run.
+/// Extracts the plan if `text` is a run's record or HTML report. Any other text is returned
+/// unchanged.
 fn planned(path: &Path, text: String) -> Result<String, Usage> {
     #[derive(Deserialize)]
     struct Record {

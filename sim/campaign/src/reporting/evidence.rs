@@ -20,7 +20,7 @@ use crate::{About, Usage};
 ///
 /// If a file cannot be written.
 pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<(), Usage> {
-    // Nothing can lie beside a pipe or a terminal.
+    // No directory can be created beside a pipe or a terminal.
     let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
     let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
     if is_stream || record.evidence.logs.is_empty() {
@@ -38,7 +38,8 @@ pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<()
     }
 }
 
-/// Writes the logs alone into `directory`: the real servers' own files, or else the record's lines.
+/// Writes only the members' logs into the directory `target`. It copies the log files of real
+/// servers, and otherwise writes the lines from the record.
 ///
 /// # Errors
 ///
@@ -54,7 +55,8 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Keeps the only run of a command in its directory. Returns the path of its report, for display.
+/// Saves the only run of a command in its output directory. Returns the path of the run's HTML
+/// report, for display.
 ///
 /// # Errors
 ///
@@ -69,7 +71,8 @@ pub fn keep_run(
     Ok(format!("{}/{name}.html", shown(target.path())))
 }
 
-/// Gives a record that was read from `file` the real servers' files that were kept beside it.
+/// Points a record that was read from `file` to the real servers' files, if they were saved beside
+/// that file.
 pub fn find_beside(file: &Path, record: &mut RunRecord) {
     let target = beside(&file.with_extension("html"));
     if !record.evidence.servers.is_empty() && holds_disks(&target) {
@@ -77,14 +80,14 @@ pub fn find_beside(file: &Path, record: &mut RunRecord) {
     }
 }
 
-/// The usual directory of the members' files for a report.
+/// The default directory for the members' files that belong to an HTML report.
 pub fn beside(html_report: &Path) -> PathBuf {
     members_directory(&html_report.to_string_lossy()).into()
 }
 
-/// The usual directory, or a numbered one if that is taken. The logs of a report that is being
-/// replaced are replaced with it, but never another run's data directories, which nothing could
-/// make again.
+/// Chooses the directory for the members' files: the default one, or a numbered one if that is
+/// taken. When a report is replaced, its logs are replaced too. Data directories of another run are
+/// never replaced, because they cannot be recreated.
 fn destination(html_report: &Path, record: &RunRecord) -> PathBuf {
     let usual = beside(html_report);
     let own = record.evidence.directory.as_ref();

@@ -1,4 +1,4 @@
-//! The files that commands leave: output directories, with the reports and logs of runs.
+//! The files that commands write: output directories, with the HTML reports and logs of runs.
 
 pub mod evidence;
 pub mod output_directory;

@@ -63,7 +63,7 @@ impl SavedRuns {
 #[derive(Debug)]
 pub struct OutputDirectory {
     directory: PathBuf,
-    /// An exclusive lock, held while the directory is open.
+    /// The open directory, on which this process holds an exclusive lock.
     _lock: File,
     origin: Origin,
     /// The run names already assigned.
@@ -147,7 +147,7 @@ impl OutputDirectory {
         self.note(self.put(name, contents));
     }
 
-    /// The first error that was noted.
+    /// The first write error that [`OutputDirectory::note`] has recorded.
     pub fn write_error(&self) -> Option<&str> {
         self.write_error.get().map(String::as_str)
     }
@@ -186,7 +186,8 @@ impl OutputDirectory {
         fs::read_to_string(self.directory.join(name)).ok()
     }
 
-    /// Points `latest` here. Best effort: it is a convenience, and symlinks may be unsupported.
+    /// Points the symlink `latest` to this directory. Errors are ignored, because the link is only
+    /// a convenience, and the file system may have no symlinks.
     fn link(&self) {
         let link = self.directory.with_file_name(LATEST);
         let name = self.directory.file_name().unwrap_or_default();
@@ -252,15 +253,15 @@ impl Drop for OutputDirectory {
     }
 }
 
-/// The default parent of a command's directories: under `reports/out` in the project, or under
-/// `detsim-out` in the current directory elsewhere.
+/// The default parent of a command's directories: below `reports/out` inside detsim's repository,
+/// and otherwise below `detsim-out` in the current directory.
 fn usual(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
     let root = project(&here).map_or_else(|| here.join("detsim-out"), |it| it.join("reports/out"));
     root.join(command)
 }
 
-/// The root of the enclosing project, if any.
+/// The root of detsim's own repository, if `here` is inside it.
 fn project(here: &Path) -> Option<&Path> {
     here.ancestors()
         .find(|above| above.join("scenarios").is_dir() && above.join("reports/src").is_dir())
@@ -285,7 +286,7 @@ fn numbered(location: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Copies a directory's files and subdirectories, except those at its top that are `left_out`.
+/// Copies a directory recursively, except for the top-level entries that are named in `left_out`.
 ///
 /// # Errors
 ///
@@ -322,7 +323,7 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = fs::metadata(path).ok();
     if before.as_ref().is_some_and(|it| !it.is_file()) {
-        // A pipe or a terminal.
+        // A pipe or a terminal cannot be replaced by a rename.
         return fs::write(path, contents);
     }
     if let Some(output) = path.parent() {
@@ -342,8 +343,10 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     written
 }
 
-/// The scenario's name and the seed. Of a file, only the stem counts: its directories may be those
-/// of an earlier command's output, where its name ends with the seed already.
+/// The base name of a run's files: `SCENARIO-SEED`.
+///
+/// For a scenario file, only the stem is used, because the file may be in the output directory of
+/// an earlier command. The stem of such a file may already end with the seed.
 fn file_name(record: &RunRecord) -> String {
     let path = Path::new(&record.scenario);
     let is_file = path.extension().is_some() || path.is_file();

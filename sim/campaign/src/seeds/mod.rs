@@ -11,9 +11,9 @@ use crate::Usage;
 /// An inclusive seed range, optionally unbounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
-    /// The first.
+    /// The first seed.
     pub first: u64,
-    /// The last, if there is one.
+    /// The last seed, or `None` if the range has no end.
     pub last: Option<u64>,
 }
 
@@ -80,7 +80,7 @@ impl FromStr for Seeds {
 ///
 /// # Errors
 ///
-/// If it is no range, or has no end.
+/// If the text is not a range, or the range has no end.
 pub fn ending(text: &str) -> Result<Seeds, Usage> {
     let seeds: Seeds = text.parse()?;
     seeds.last.map(|_| seeds).ok_or_else(|| Usage("give a bounded range, such as `1..50`".into()))

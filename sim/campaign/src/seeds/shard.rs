@@ -10,10 +10,10 @@ use crate::seeds::Seeds;
 
 use crate::Usage;
 
-/// Every nth seed.
+/// The part of the seeds that one machine runs: those whose remainder modulo `of` is `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
-    /// 0-based.
+    /// The number of this shard, counted from 0. Users count from 1.
     index: u64,
     /// The number of shards.
     of: u64,
@@ -23,14 +23,15 @@ impl Shard {
     /// The single shard that holds all seeds.
     pub const ALL: Shard = Shard { index: 0, of: 1 };
 
-    /// The shards not in `among`, whose first element gives the shard count.
+    /// Returns the shards that `among` lacks. The total number of shards is taken from its first
+    /// element.
     pub fn missing(among: &[Shard]) -> Vec<Shard> {
         let of = among.first().map_or(0, |first| first.of);
         let all = (0..of).map(|index| Shard { index, of });
         all.filter(|shard| !among.contains(shard)).collect()
     }
 
-    /// Whether this is the shard that does what only one of them should.
+    /// Whether this is the first shard, which also does the work that must be done only once.
     pub const fn is_first(self) -> bool {
         self.index == 0
     }

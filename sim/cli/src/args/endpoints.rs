@@ -1,4 +1,4 @@
-//! The options that name a cluster which already runs. They are those of etcdctl.
+//! The options that name a running cluster. They have the same names as in etcdctl.
 
 use std::path::PathBuf;
 
@@ -9,21 +9,22 @@ use detsim_servers::tls::{ClientFiles, Tls};
 
 use super::Configure;
 
-/// The port of etcd's clients.
+/// etcd's default client port.
 const PORT: u16 = 2379;
 
 /// Options that select a running cluster.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "A cluster that already runs")]
 pub struct EndpointArgs {
-    /// Send the requests to these members, and start none. detsim writes only below a new prefix,
-    /// removes that, and refuses every statement that would change the cluster.
+    /// Send the requests to these running members, instead of starting a cluster. detsim writes
+    /// only below a new key prefix, deletes those keys afterwards, and refuses every statement that
+    /// would change the cluster.
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["world", "server", "tls"])]
     endpoints: Vec<String>,
-    /// Each run's keys are below a random name within this prefix. Default: /detsim.
+    /// Each run puts its keys below a random name under this prefix. Default: /detsim.
     #[arg(long, value_name = "KEY", requires = "endpoints")]
     prefix: Option<String>,
-    /// Verify the members' certificates with this authority.
+    /// Verify the members' certificates with this CA certificate.
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     cacert: Option<PathBuf>,
     /// Present this client certificate.
@@ -43,7 +44,8 @@ pub struct EndpointArgs {
     password: Option<String>,
 }
 
-/// A URL's host and port, and whether it asks for TLS if it has a scheme.
+/// Parses an endpoint into its host and port, and whether its scheme asks for TLS. The latter is
+/// `None` if the URL has no scheme.
 fn parse(url: &str) -> Result<((String, u16), Option<bool>), Usage> {
     let wrong = || {
         Usage(format!(
@@ -78,7 +80,7 @@ impl EndpointArgs {
             identity: self.cert.clone().zip(self.key.clone()),
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
-        // As in etcdctl, a URL without a scheme has TLS if any option for that is given.
+        // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
         let mut have_tls = parsed.iter().map(|it| it.1.unwrap_or(files != ClientFiles::default()));
         let Some(has_tls) = have_tls.next() else { return Ok(None) };
         if have_tls.any(|it| it != has_tls) {
@@ -107,7 +109,7 @@ impl EndpointArgs {
     }
 }
 
-/// This process's command line as a report may show it, which is without passwords.
+/// This process's command line with all passwords hidden, for use in reports.
 pub fn own_command() -> String {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let shown = without_passwords(&words);

@@ -16,7 +16,7 @@ use crate::console::Console;
 /// Runs in real time mostly wait, so a core can serve this many. More would only use up memory.
 const THREADS_PER_CORE_MAX: usize = 32;
 
-/// All three groups.
+/// The options of a job that does many runs.
 #[derive(Args, Debug)]
 pub struct JobArgs {
     #[command(flatten)]
@@ -46,22 +46,24 @@ impl Configure for JobArgs {
 pub struct CriteriaArgs {
     /// Do not fail for these known problems.
     ///
-    /// A number such as `15247` is a known defect of etcd, by its issue. `unfixed` means all
-    /// defects that no patch release of the server's minor version fixes. Generated scenarios
-    /// accept `unfixed` unless you pass `none`.
+    /// A number such as `15247` is a known bug of etcd, named by its GitHub issue. `unfixed` means
+    /// all known bugs that no patch release of the server's minor version fixes. Generated
+    /// scenarios accept `unfixed` unless you pass `none`.
     ///
     /// `untested=SCENARIO` lets a scenario be skipped or check nothing. `step=NAME` lets a step of
-    /// a rehearsal fail. `field=NAME` ignores an unknown field in a history. A cause of unknown
-    /// answers, such as `undecoded-calls`, no longer makes a run undecided.
+    /// a rehearsal fail. `field=NAME` ignores an unknown field in a history. If a run is undecided
+    /// because detsim cannot interpret some responses, it names a cause such as `undecoded-calls`,
+    /// which you can also accept here.
     #[arg(long, value_name = "WORDS", value_delimiter = ',')]
     accept: Vec<String>,
     /// Also fail for remarks, warnings and more.
     ///
-    /// `remarks` makes a run undecided (exit code 6) if its report has a remark. `caveats` also
-    /// does so if it was skipped, hit an accepted defect or has a warning.
+    /// `remarks` makes a run undecided (exit code 6) if it has a remark, which is a note that it
+    /// tested less than its scenario suggests. `caveats` also makes a run undecided if it was
+    /// skipped, hit an accepted bug or has a warning.
     ///
-    /// `warnings` fails a run that has a warning about an application, or a step of a rehearsal
-    /// that has one. You can also name a single warning, such as `watch-gap`.
+    /// `warnings` fails a run that has a warning about an application, and a step of a rehearsal
+    /// that has a warning. You can also name a single warning, such as `watch-gap`.
     ///
     /// `findings` ignores the lines `expect finding` and `allow finding`, so that a violation
     /// which a scenario causes on purpose fails the run.
@@ -124,7 +126,7 @@ impl Configure for ReportArgs {
     }
 }
 
-/// The results for programs.
+/// The options that ask for machine-readable results.
 #[derive(Args, Debug)]
 pub struct FormatArgs {
     /// Print the results as JSON instead of text.
@@ -143,7 +145,7 @@ impl Configure for FormatArgs {
 }
 
 impl FormatArgs {
-    /// Prints a line that is for people. With `--json`, it goes to standard error.
+    /// Prints a line for human readers. With `--json`, the line goes to standard error.
     pub fn say(&self, line: &str) {
         if self.json { eprintln!("{line}") } else { println!("{line}") }
     }
@@ -153,7 +155,8 @@ impl FormatArgs {
         self.junit.as_ref().map_or(Ok(()), |file| write(file, xml()))
     }
 
-    /// Writes the JUnit report, and returns the exit code. A job that lacks a report has failed.
+    /// Writes the JUnit report, and returns the exit code. A job fails if one of its reports could
+    /// not be written, even if all runs passed.
     pub fn finish(&self, conclusion: &Conclusion, xml: impl FnOnce() -> String) -> u8 {
         let unwritten = self.write_junit(xml).err().map(|Usage(why)| why);
         let Some(why) = conclusion.write_error.clone().or(unwritten) else {
@@ -164,12 +167,13 @@ impl FormatArgs {
     }
 }
 
-/// The shrinking that follows many runs.
+/// The option that shrinks failures after a job's runs have ended.
 #[derive(Args, Debug)]
 pub struct ShrinkArgs {
     /// The CPU time for shrinking each kind of failure.
     ///
-    /// Its shortest run is reduced as by `detsim shrink`. `0s` turns that off.
+    /// The shortest run of each kind of failure is reduced to a small scenario, as `detsim shrink`
+    /// does. `0s` turns shrinking off.
     #[arg(long, value_name = "TIME", value_parser = time_or_zero, default_value = "1m")]
     pub shrink: Duration,
 }

@@ -1,4 +1,5 @@
-//! The options that several commands share. Each has one definition, and so one meaning.
+//! The options that several commands share. Each is defined once, so that it means the same in
+//! every command.
 
 mod endpoints;
 mod job;
@@ -15,11 +16,12 @@ pub use self::world::{DiskArgs, WorldArgs};
 
 /// A group of options that sets a part of a job's context.
 pub trait Configure {
-    /// Fails if a value is wrong, or a file that it names cannot be read.
+    /// Applies the options to `context`. Fails if a value is wrong, or names a file that cannot be
+    /// read.
     fn configure(&self, context: &mut Context) -> Result<(), Usage>;
 }
 
-/// The program's context with these options.
+/// Returns a copy of the program's context with these groups of options applied.
 pub fn configured(program: &Context, groups: &[&dyn Configure]) -> Result<Context, Usage> {
     let mut context = program.clone();
     groups.iter().try_for_each(|group| group.configure(&mut context))?;
@@ -43,7 +45,7 @@ pub fn share(text: &str) -> Result<u32, Usage> {
 ///
 /// # Errors
 ///
-/// If it is anything else.
+/// If the text is not a duration, or the duration is zero.
 pub fn time(text: &str) -> Result<Duration, Usage> {
     // A new part begins where a digit follows a unit.
     let parts = text

@@ -29,7 +29,7 @@ pub struct WorldArgs {
     /// Use mutual TLS with real servers.
     #[arg(long)]
     tls: bool,
-    /// The trace hash also covers the memory of real servers, as in a check of determinism.
+    /// Include the memory of real servers in the trace hash, as a determinism check does.
     #[arg(long, hide = true)]
     hash_memory: bool,
 }
@@ -54,15 +54,14 @@ pub struct DiskArgs {
     sync: Option<(Duration, Duration)>,
     /// Measurements and limits of the disks.
     ///
-    /// A file has the output of the fio command that `detsim bench disk` prints. A saved page of
-    /// etcd's `/metrics` gives only the latency of syncs.
+    /// You can name a file with the output of the fio command that `detsim bench disk` prints. A
+    /// saved copy of etcd's `/metrics` also works, but gives only the latency of syncs.
     ///
-    /// The limits are those of the statement `disk`, as in `iops=3000,bandwidth=125MB`. That
-    /// bandwidth is the default.
-    /// `throttle=smooth` enforces them like a cloud volume, and is the default.
-    /// `throttle=blk-throttle` does so in slices of 100 ms, like Linux. `requests-per-sync=N` says
-    /// how many of the IOPS the sync of a small write takes: by default 2, or 3 with
-    /// `blk-throttle`.
+    /// You can also give limits, as in the statement `disk`: `iops=3000,bandwidth=125MB`. The
+    /// default bandwidth is 125MB. `throttle=smooth`, the default, enforces the limits like a cloud
+    /// volume. `throttle=blk-throttle` enforces them in slices of 100 ms, like Linux.
+    /// `requests-per-sync=N` is the number of I/O operations for syncing a small write: by default
+    /// 2, or 3 with `blk-throttle`.
     #[arg(long, value_name = "SETTINGS")]
     disk: Vec<String>,
 }

@@ -33,8 +33,9 @@ pub struct Bench {
     scenarios: Vec<String>,
     /// The seeds, each of which gives one sample.
     ///
-    /// Default: 1..3, or one for a ramp, or 1..10 with a comparison or `--json`; rounded up to try
-    /// the leader in each zone. With `--outages`: 1..50, or 1..6 with `--server`.
+    /// Default: 1..3. A ramp gets one seed, and a comparison or `--json` gets 1..10. The number is
+    /// rounded up so that the leader is tried equally often in each zone. With `--outages`, the
+    /// default is 1..50, or 1..6 with `--server`.
     #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
     seeds: Option<Seeds>,
     #[command(flatten)]
@@ -65,23 +66,26 @@ struct LoadArgs {
     /// (`1000/s..20000/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`, `-l`, `-xl`), or
     /// a class of etcd's hardware guide (`small`, `medium`, `large`). Default: 200/s.
     ///
-    /// The settings of `workload kv` can follow. `reads=50%` is the share of gets, which
-    /// `serializable` makes serializable. `size=256` and `key-size=16` are the bytes of a value and
-    /// a key, and `keys=1000` is the number of keys. `check-perf-*` has other defaults.
+    /// The settings of `workload kv` can follow. `reads=50%` is the share of gets, and
+    /// `serializable` makes them serializable reads. `size=256` and `key-size=16` are the bytes of
+    /// a value and a key, and `keys=1000` is the number of keys. `check-perf-*` has other defaults.
     /// `via=leader`, `via=follower` or `via=n2` sends all requests to one member. In place of a
     /// rate, `clients=100` runs a closed loop, as etcd's `benchmark` does.
     ///
-    /// `connections=1` is the number of connections to each member. `watchers=N` adds clients that
-    /// watch keys, and one that writes those 20 times a second. `--outages` has 10 by default.
+    /// `connections=1` is the number of connections to each member. `watchers=N` adds N clients
+    /// that watch some keys, and one client that writes those keys 20 times a second. `--outages`
+    /// has 10 watchers by default.
     ///
     /// `warm-up=1s` is how long the load runs before it is measured. `zone=a` puts the clients in a
-    /// zone, which needs no members if `--rtt` names it. By default, they are next to every member.
+    /// zone. That zone needs no members if `--rtt` gives its distances. By default, the clients are
+    /// close to every member.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
     /// For how long the load is measured. Default: 10s.
     ///
-    /// With `--outages`, a setting is observed for this long without faults. That is by default
-    /// three times `--tolerate`, but at most 10m with `--server`.
+    /// With `--outages`, each election timeout is observed for this long without faults, to count
+    /// spurious elections. The default is then three times `--tolerate`, but at most 10m with
+    /// `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
 }
@@ -95,12 +99,13 @@ struct ClusterArgs {
     zones: Vec<(String, usize)>,
     /// Round-trip times: `2ms` or `a-b=2ms,a-c=12ms`.
     ///
-    /// A time without zones is for all pairs that have none of their own. `local=1ms` is the time
-    /// within a zone, and between clients and members. By default, all hosts are in one data
-    /// centre, with 0.4 to 2 ms.
+    /// A time without zones applies to all pairs of zones that have no time of their own.
+    /// `local=1ms` is the time within a zone, and between clients and members. By default, all
+    /// hosts are in one data centre, with 0.4 to 2 ms.
     #[arg(long, value_name = "TIMES", value_delimiter = ',', value_parser = distance)]
     rtt: Vec<(Distance, Duration)>,
-    /// The zone of the leader. If zones are unequal, seeds by default try each in turn.
+    /// The zone of the leader. By default, if the zones differ in size or distance, the seeds try
+    /// each zone in turn.
     #[arg(long, value_name = "ZONE", conflicts_with = "endpoints")]
     leader: Option<String>,
     #[command(flatten)]
@@ -113,9 +118,9 @@ struct ClusterArgs {
     ///
     /// The default is two cores of an Intel Xeon at 2 GHz, which is 100%.
     ///
-    /// A file has what etcd's `benchmark` has printed on your cluster. Describe that run with the
-    /// other options, including `--load clients=N`. detsim then finds the speed that gives the same
-    /// rate, and prints the remaining error.
+    /// Instead of a speed, name a file with the output of etcd's `benchmark` on your cluster.
+    /// Describe that benchmark with the other options, including `--load clients=N`. detsim then
+    /// finds the speed that gives the same request rate, and prints the remaining error.
     #[arg(long, value_name = "N,SPEED", value_delimiter = ',', value_parser = cores)]
     cores: Vec<Cores>,
     /// Begin with a database of this size, up to `2GB`, or with the content of this snapshot file.
@@ -126,7 +131,7 @@ struct ClusterArgs {
     flag: Vec<String>,
 }
 
-/// A word of `--cores`.
+/// One of the comma-separated values of `--cores`.
 #[derive(Clone, Debug)]
 enum Cores {
     Count(u32),
@@ -194,8 +199,8 @@ struct OutageArgs {
     /// Heartbeat intervals to compare. Default: a tenth of the election timeout.
     #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = time)]
     heartbeat_interval: Vec<Duration>,
-    /// Recommend only a setting that is shown to have less than one spurious election in this time.
-    /// Default: 1h, if there are several settings.
+    /// Recommend an election timeout only if the runs show that it causes less than one spurious
+    /// election in this time. Default: 1h, if several settings are compared.
     #[arg(long, value_name = "TIME", value_parser = time)]
     tolerate: Option<Duration>,
     /// Restart a follower this long after it was killed, to see it catch up. Default: 30s.
@@ -213,8 +218,8 @@ struct ComparisonArgs {
     /// Compare all scenarios with the first.
     #[arg(long)]
     compare: bool,
-    /// Compare with what an earlier `--json` printed. Exit with code 7 if a figure is shown to be
-    /// worse.
+    /// Compare with the saved output of an earlier `detsim bench --json`. Exit with code 7 if a
+    /// figure is significantly worse.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// By how much a median may be worse than the baseline's.
@@ -231,13 +236,13 @@ enum Other {
     Process(Servers),
     /// Print the fio command that measures a real disk, or the statement that describes that disk.
     Disk {
-        /// The output of that command, or a page of etcd's `/metrics`.
+        /// The output of that fio command, or a saved copy of etcd's `/metrics`.
         file: Option<PathBuf>,
     },
     /// Measure the simulator itself: simulated seconds and operations per CPU second.
     #[command(hide = true)]
     Simulator {
-        /// Default: all.
+        /// The measurements to take. Default: all.
         #[arg(value_parser = PossibleValuesParser::new(detsim::bench::MEASURES))]
         measures: Vec<String>,
         /// Run at 1% of the full size.
@@ -259,9 +264,10 @@ struct Servers {
     /// writes, watches and lists objects of 2 to 8 KB as an API server does, and then saves,
     /// compacts and defragments them.
     ///
-    /// `keys=10000` is the number of keys. The other settings are for `small`. Each `clients=N` is
-    /// a number of concurrent clients to measure: by default 1 and 64. `connections=8` is how many
-    /// connections they share. `rate=1000/s` is for the load that writes at a fixed rate.
+    /// `keys=10000` is the number of keys. The other settings apply only to `small`. Each
+    /// `clients=N` is a number of concurrent clients to measure: by default 1 and 64.
+    /// `connections=8` is how many connections the clients share. `rate=1000/s` is the rate of the
+    /// one load that writes at a fixed rate.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
     /// Use mutual TLS on all connections.

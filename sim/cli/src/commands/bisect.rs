@@ -13,7 +13,7 @@ use crate::output::junit;
 
 /// The exit code at which `git bisect run` skips a commit.
 const GIT_SKIP: u8 = 125;
-/// The exit code at which it stops.
+/// The exit code at which `git bisect run` aborts.
 pub const GIT_ABORT: u8 = 128;
 
 #[derive(Args, Debug)]
@@ -22,17 +22,17 @@ pub struct Bisect {
     scenario: String,
     /// The builds of etcd, oldest first: `3.5.0..3.5.16`.
     ///
-    /// Each is a range of patch releases, a single release, or the path of a binary. The first and
-    /// the last must differ in whether they fail.
+    /// Each build is a range of patch releases, a single release, or the path of a binary. Either
+    /// the first or the last build must fail, and the other must pass.
     #[arg(required = true)]
     builds: Vec<String>,
     /// The failure to look for.
     ///
-    /// Write it as `detsim run` names it. Default: the one that best tells the first build from the
-    /// last, and with --failure-rate any failure.
+    /// Write it as `detsim run` prints it. By default, detsim looks for the failure that best
+    /// distinguishes the first build from the last. With --failure-rate, any failure counts.
     #[arg(long, value_name = "CHECKER/RULE")]
     finding: Option<String>,
-    /// The seeds that a build may get.
+    /// The seeds that a build may be run with.
     #[arg(long, value_name = "A..B", default_value = "1..200", value_parser = seeds::ending)]
     seeds: Seeds,
     /// Test one build, for `git bisect run`.
@@ -93,7 +93,7 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
     Ok(Verdict::Undecided.exit_code())
 }
 
-/// Returns the build's test case.
+/// Prints the result of one build, and returns it as a JUnit test case.
 fn print_build(tested: &Tested, format: &FormatArgs) -> RunSummary {
     format.say(&format!("{:<8} {}", tested.build, tested.text));
     if format.json {

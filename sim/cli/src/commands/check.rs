@@ -16,7 +16,8 @@ pub struct Check {
     files: Vec<PathBuf>,
     /// The initial value of registers and strings.
     ///
-    /// Write it as the history does. Default: nil for Jepsen, and Go's zero value for Porcupine.
+    /// Write the value as the history writes it. Default: nil for Jepsen, and Go's zero value for
+    /// Porcupine.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
     #[command(flatten)]

@@ -8,7 +8,7 @@ use clap_complete::Shell;
 use detsim_campaign::library::Library;
 use detsim_jobs::sweep;
 
-/// The (subcommand, argument) pairs that take scenarios.
+/// The (subcommand, argument) pairs whose values are names of scenarios.
 const SCENARIOS: [(&str, &str); 5] = [
     ("run", "scenarios"),
     ("show", "scenario"),

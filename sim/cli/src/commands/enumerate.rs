@@ -14,7 +14,7 @@ use detsim_results::tally::Tally;
 use crate::args::{JobArgs, WorldArgs, configured, time_or_zero};
 use crate::output::{junit, overruled};
 
-/// Maximum number of points listed per kind of failure.
+/// The most crash points that are listed for each kind of failure.
 const SHOWN_MAX: usize = 10;
 
 #[derive(Args, Debug)]
@@ -26,13 +26,14 @@ pub struct Enumerate {
     seed: u64,
     /// The members or applications to crash.
     ///
-    /// Each crashes at its own disk operations. A member brings the applications on its host.
-    /// Default: all.
+    /// Each one crashes at each of its own disk operations. Naming a member also selects the
+    /// applications on its host. Default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     members: Vec<String>,
-    /// How a member crashes. With `kill`, its process is killed after the operation. With `power`,
-    /// its host loses power after it, and with `torn` halfway through it. `names` is for
-    /// applications: the host loses power, and all names survive, but no unsynced data.
+    /// How a member crashes. `kill` kills its process after the disk operation. `power` cuts the
+    /// power of its host after the operation, and `torn` cuts it halfway through the operation.
+    /// `names` applies only to applications: the host loses power, all file names survive, and all
+    /// unsynced data is lost.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = crash_kind)]
     #[arg(default_value = "kill,power,torn,names")]
     ending: Vec<CrashKind>,
@@ -42,7 +43,7 @@ pub struct Enumerate {
     at: Operations,
     /// Start no run after this time: `10m`.
     ///
-    /// The renames, removals and syncs of scripts are tried first.
+    /// The operations at which your scripts rename, remove or sync a file are tried first.
     #[arg(long, value_name = "TIME", value_parser = time_or_zero)]
     budget: Option<Duration>,
     /// Restart a member this long after its crash.

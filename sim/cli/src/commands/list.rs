@@ -246,7 +246,8 @@ fn parameter_json(parameter: &Parameter) -> serde_json::Value {
     })
 }
 
-/// Formats files, or only lists those not in canonical form.
+/// Formats scenario files, and prints the names of those that change. With `--check`, no file is
+/// written.
 pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {

@@ -1,5 +1,5 @@
-//! The subcommands of `detsim`. Each turns its arguments into the options of a job, calls that, and
-//! prints the result.
+//! The subcommands of `detsim`. Each one turns its arguments into the options of a job, calls the
+//! job, and prints the result.
 
 pub mod bench;
 pub mod bisect;

@@ -11,12 +11,12 @@ use crate::args::time;
 
 #[derive(Args, Debug)]
 pub struct Planted {
-    /// Scenarios with planted defects. Default: all of `planted`.
+    /// Scenarios with planted bugs. Default: the whole group `planted`.
     scenarios: Vec<String>,
     /// Time budget per scenario: `10m`, `90s`.
     #[arg(long, default_value = "2m", value_parser = time)]
     budget: Duration,
-    /// Look for the defects with a sweep instead, within this total time.
+    /// Look for the bugs with generated scenarios instead, within this total time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     sweep: Option<Duration>,
     /// The seeds of `--sweep`.
@@ -25,8 +25,8 @@ pub struct Planted {
     /// Measure how far `detsim shrink` reduces each failing run, with this time budget per run.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
     shrink: Option<Duration>,
-    /// Measure whether one bug has one signature: compare this many failing seeds of each defect,
-    /// or as many as `--budget` allows.
+    /// Measure whether each bug always gets the same signature (the name of its failure). This
+    /// compares so many failing seeds of each bug, or as many as `--budget` allows.
     #[arg(long, value_name = "SEEDS", conflicts_with_all = ["sweep", "shrink"])]
     signatures: Option<NonZeroUsize>,
 }

@@ -1,5 +1,5 @@
-//! `detsim rehearse`: runs the user's release of etcd with the user's configuration through what
-//! happens to a cluster in its life, and says what to change.
+//! `detsim rehearse`: runs the user's release and configuration of etcd through restarts, failures
+//! and upgrades, and says what to change.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::output;
 pub struct Rehearse {
     /// The files that configure and start etcd.
     ///
-    /// They can be units, manifests, a Compose file, a start script, etcd's YAML, or a running
-    /// etcd's command line or log: one for each member, or one as the pattern for all. Default:
-    /// three plain members.
+    /// They can be systemd units, Kubernetes manifests, a Compose file, a start script, etcd's
+    /// YAML, or the command line or log of a running etcd. Give one file for each member, or one
+    /// file as the pattern for all. Default: three members with etcd's defaults.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Change to these files or this release.
     ///
-    /// A running cluster gets them under load, one member at a time. A release is `3.7` or
-    /// `etcd=PATH`. With new files, the other steps run with those, and only what they make worse
-    /// counts.
+    /// detsim applies the change to a running cluster under load, one member at a time. A release
+    /// is `3.7` or `etcd=PATH`. If you give new files, the other steps run with the new files, and
+    /// only the problems that the old files did not have count.
     #[arg(long, value_name = "NEW", num_args = 1..)]
     to: Vec<String>,
     /// The release that you run: `etcd=3.6`.
@@ -38,14 +38,15 @@ pub struct Rehearse {
     server: Option<String>,
     /// Also restore this snapshot.
     ///
-    /// It can also be a copy of `member/snap/db`, or a data directory. It is only read.
+    /// It can also be a copy of `member/snap/db`, or a data directory. detsim never changes it.
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
     /// The size of the cluster, if it is larger than the files say.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     members: Option<u8>,
-    /// Seek the certificates and other files that the configuration names below this directory.
-    /// Otherwise they are sought beside it, and below the directory that holds its `etc`.
+    /// Look below this directory for the certificates and other files that the configuration names.
+    /// By default, detsim looks beside the configuration file, and below the directory that
+    /// contains its `etc`.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
     /// Print what was understood, and run nothing.
@@ -79,9 +80,9 @@ struct ConditionArgs {
     /// The round-trip time between members, as `ping` shows it. Default: 0.4 to 2 ms.
     #[arg(long, value_name = "TIME", value_parser = time)]
     rtt: Option<Duration>,
-    /// The writes of your clients, to tell when the quota is full:
-    /// `100/s,size=4KB,compacted-every=5m`. Default: 10/s, with values of 1KB. With
-    /// `compacted-every=0s`, no client compacts the history.
+    /// The writes of your clients, from which detsim predicts when the quota is full:
+    /// `100/s,size=4KB,compacted-every=5m`. Default: 10/s, with values of 1KB. `compacted-every=0s`
+    /// says that no client compacts the history.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
     #[command(flatten)]
@@ -93,22 +94,23 @@ struct ConditionArgs {
 struct RunbookArgs {
     /// Also run your restore script.
     ///
-    /// Give it with its arguments. It runs as root on every member's host.
+    /// Give the script with its arguments. It runs as root on every member's simulated host.
     #[arg(long, value_name = "COMMAND", value_parser = script)]
     restore_script: Option<String>,
-    /// The script that makes its backup, on the first member's host. Default: a new snapshot in
-    /// the directory of --backup-dir.
+    /// Your backup script, which runs on the first member's host. By default, detsim itself saves a
+    /// snapshot in the directory of --backup-dir.
     #[arg(long, value_name = "COMMAND", value_parser = script, requires = "restore_script")]
     backup_script: Option<String>,
-    /// The directory on the hosts in which the scripts keep backups. It is copied to all members.
+    /// The directory on the hosts in which the scripts keep backups. detsim copies it to all
+    /// members.
     #[arg(long, value_name = "DIR", default_value = Runbook::BACKUP_DIR, value_parser = absolute)]
     #[arg(requires = "restore_script")]
     backup_dir: String,
-    /// The name of that snapshot, if no script makes it.
+    /// The file name of the snapshot that detsim saves if there is no backup script.
     #[arg(long, value_name = "NAME", default_value = Runbook::BACKUP_NAME)]
     #[arg(requires = "restore_script")]
     backup_name: String,
-    /// What the operator types when a script asks. Can be repeated. Default: yes, or y.
+    /// What the operator types when a script asks a question. Can be repeated. Default: yes, or y.
     #[arg(long, value_name = "TEXT", requires = "restore_script")]
     answer: Vec<String>,
 }

@@ -21,7 +21,7 @@ const STACKS: usize = 8;
 const SENSITIVE: &str = "A member exited unexpectedly or hung, which an attacker may be able to use. \
                          Unless its settings were wrong, report this privately to security@etcd.io.";
 
-/// The options of a plain replay, which a report or a comparison does not have.
+/// The options of a plain replay. They conflict with those that write a report or compare two runs.
 const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
 
 #[derive(Args, Debug)]
@@ -30,7 +30,7 @@ const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_
 pub struct Replay {
     /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: Option<String>,
-    /// The run with which `--diff` compares it.
+    /// The second run, for `--diff`.
     #[arg(requires = "diff", conflicts_with = "without")]
     other: Option<String>,
     /// The seed, if the file does not name it.
@@ -38,8 +38,8 @@ pub struct Replay {
     seed: Option<u64>,
     /// Write an HTML report, and print only its path.
     ///
-    /// The report has the timeline and the findings. A record (`.json`) is not run again. The exit
-    /// code is 0, whatever the verdict.
+    /// The report shows the timeline and the findings. If you name a record (`.json`), it is read
+    /// and not run again. The exit code is 0, whatever the verdict.
     #[arg(long, group = "report")]
     explain: bool,
     /// Like `--explain`, and also find when the failure became inevitable, and which source of
@@ -54,14 +54,15 @@ pub struct Replay {
     report_file: Option<PathBuf>,
     /// Write a bug report for etcd's maintainers.
     ///
-    /// The directory must be empty. It gets `issue.md`, and if the steps allow it a script that
-    /// shows the bug without detsim. That script is then tried on real processes, on loopback.
+    /// The directory must be empty. detsim writes `issue.md` into it. If possible, it adds a script
+    /// that shows the bug without detsim, and tries that script on real processes, on loopback.
     #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN)]
     #[arg(conflicts_with_all = ["report", "comparison"])]
     export: Option<PathBuf>,
     /// Show where the run and OTHER begin to differ.
     ///
-    /// A record (`.json`) is not run again. The exit code is 0, whether or not they differ.
+    /// If you name a record (`.json`), it is read and not run again. The exit code is 0, whether or
+    /// not the runs differ.
     #[arg(long, group = "comparison")]
     diff: bool,
     /// Show what changes without the lines that have TEXT.
@@ -80,14 +81,14 @@ pub struct Replay {
     /// Save the run, to replay it on another machine.
     #[arg(long, value_name = "FILE", value_parser = bundle)]
     bundle: Option<PathBuf>,
-    /// Put the run's servers, applications, libraries and files into that bundle.
+    /// Put the run's servers, applications, libraries and files into the bundle too.
     #[arg(long, requires = "bundle")]
     with_files: bool,
     /// Run the programs of a bundle without asking.
     #[arg(long, short)]
     yes: bool,
-    /// Look the scenario and seed up in this archive of `detsim nightly`, and say whether the
-    /// replay has reproduced that night's run.
+    /// Look up the scenario and seed in this archive of `detsim nightly`, and say whether the
+    /// replay reproduces the archived run.
     #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
     /// Also explain the violations that follow from the main one, and list what was checked. With
@@ -161,7 +162,7 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
     Ok(interrupt::exit_code(0))
 }
 
-/// Replays the run and prints its story.
+/// Replays the run, prints what happened, and returns the exit code of its verdict.
 fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usage> {
     let format = &command.format;
     let options = Options {

@@ -72,7 +72,8 @@ impl RunArgs {
             scenarios,
             seeds: self.seed.map(Seeds::one).or(self.seeds),
             budget: self.budget,
-            // The lines of JSON are printed before anything could be shrunk.
+            // With `--json`, each run is printed as soon as it ends, so shrinking could add
+            // nothing.
             shrink: if self.job.format().json { Duration::ZERO } else { self.afterwards.shrink },
             is_tour: false,
         }
@@ -83,13 +84,15 @@ pub fn run(context: &Context, command: Run) -> Result<u8, Usage> {
     execute(context, &command.how, &command.how.options(command.scenarios))
 }
 
-/// Runs the tour, or all scenarios if the user gives seeds or a budget.
+/// Implements `detsim` without a command. This runs the four introductory scenarios of [`tour`], or
+/// all scenarios if the user gives seeds or a budget.
 pub fn default_command(context: &Context, how: &RunArgs) -> Result<u8, Usage> {
     let mut options = how.options(Vec::new());
     if options.seeds.is_none() && options.budget.is_none() {
         let library = context.library();
         let tour = tour::scenarios();
-        // Beside a directory of the user's own scenarios, success must mean that those have passed.
+        // If the user has their own `scenarios` directory, exit code 0 must mean that their
+        // scenarios passed, so those run instead of the tour.
         options.is_tour = tour.iter().all(|name| library.names().any(|known| known == name));
         options.scenarios = if options.is_tour { tour } else { Vec::new() };
         options.seeds = Some(Seeds::one(1));
@@ -177,7 +180,8 @@ fn print_demonstrations(done: &Runs, directory: &str) {
     }
 }
 
-/// One line on the scenarios that were skipped, for a table that has no row for each.
+/// Summarizes the skipped scenarios in one line. It is needed if the table has no row for each
+/// scenario.
 fn skipped(runs: &[RunSummary]) -> Option<String> {
     let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.verdict == Verdict::Skipped) {

@@ -19,7 +19,7 @@ pub struct Serve {
     seed: u64,
     /// The server: `etcd=3.7`, `etcd=PATH` or `detcd=PATH`.
     ///
-    /// Default: the one that the file names, or else the `detcd` beside `detsim`.
+    /// Default: the server that the scenario names, or else the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
     /// Use mutual TLS on all connections.

@@ -35,17 +35,18 @@ pub struct Sweep {
     /// Default: one minute, unless the range of seeds has an end.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
-    /// Run this share of the seeds a second time in a fresh process, and compare the traces.
+    /// Run this share of the seeds a second time in a fresh process, and check that the traces are
+    /// equal.
     #[arg(long, value_name = "SHARE", value_parser = share, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "0%", default_missing_value = "1%")]
     check_determinism: u32,
-    /// Resume the latest sweep, or the one in `--out`, skipping finished seeds. An unfinished sweep
-    /// in `--out` goes on without this flag too, if the options are the same.
+    /// Resume the latest sweep, or the sweep in `--out`, and skip its finished seeds. An unfinished
+    /// sweep in `--out` is also resumed without this flag, if the options are the same.
     #[arg(long)]
     resume: bool,
     /// Print the seeds' scenarios, and run nothing.
     ///
-    /// Of a range without an end, only the first seed is printed.
+    /// If the range of seeds has no end, only its first seed is printed.
     #[arg(long, conflicts_with_all = ["budget", "resume", "json"])]
     dry_run: bool,
     /// Print each seed's generated scenario when it finishes.
@@ -68,16 +69,16 @@ pub struct Nightly {
     /// Each scenario still runs at least once.
     #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "seeds")]
     budget: Option<Duration>,
-    /// Run so many fresh seeds, or a range.
+    /// Run this many new seeds, or a range.
     ///
     /// A number such as `500` counts the seeds of all shards together. A range such as `1..500`
-    /// names the seeds, whether or not earlier nights have had them.
+    /// names the seeds, even if earlier nightly runs have already used them.
     #[arg(long, value_name = "N|A..B", value_parser = night_seeds)]
     seeds: Option<NightSeeds>,
     #[command(flatten)]
     memory: ArchiveArgs,
-    /// Put the servers, applications, libraries and files of each failure into its bundle. A
-    /// server that you have built yourself is always put there.
+    /// Put the servers, applications, libraries and files of each failure into its bundle. A server
+    /// that you have built yourself is always included.
     #[arg(long)]
     with_files: bool,
     #[command(flatten)]
@@ -88,7 +89,7 @@ pub struct Nightly {
     suite: SuiteArgs,
 }
 
-/// A count, or else a range.
+/// The value of `nightly --seeds`: either a count or a range.
 type NightSeeds = (Option<NonZeroU64>, Option<Seeds>);
 
 fn night_seeds(text: &str) -> Result<NightSeeds, &'static str> {
@@ -113,14 +114,14 @@ pub struct Merge {
     memory: ArchiveArgs,
 }
 
-/// The options that sweeps and nights have in common.
+/// The options that `sweep` and `nightly` have in common.
 #[derive(Args, Debug)]
 struct SuiteArgs {
     /// Scenarios, directories, or your etcd's deployment files. Default: `swarm`.
     ///
-    /// A scenario runs with every seed, or once if it names its own. For a profile, each seed
-    /// generates a scenario around it. `swarm` rotates through the built-in profiles (`detsim list
-    /// profiles`).
+    /// A scenario runs with every seed, or only once if it names its own seed. A profile is a
+    /// template from which each seed generates a scenario. `swarm` rotates through the built-in
+    /// profiles (`detsim list profiles`).
     ///
     /// Deployment files are those that `detsim rehearse` reads, such as a unit or manifests. Each
     /// seed runs that cluster with another load and other faults.
@@ -135,22 +136,22 @@ struct SuiteArgs {
     /// Default: 8s, or 4s for real servers in simulated time. Applications get at least 30s.
     #[arg(long, value_name = "TIME", value_parser = time)]
     faults: Option<Duration>,
-    /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
+    /// Let generated scenarios trigger these known bugs of etcd, which they otherwise avoid:
     /// `14370,18667`, or `all`.
     #[arg(long, value_name = "DEFECTS")]
     reproduce: Option<String>,
     #[command(flatten)]
     afterwards: ShrinkArgs,
-    /// List the lines that this unified diff changes or guards, and that never ran. The server must
-    /// be built with the patch.
+    /// List the lines of this unified diff that no run executed, including the branches of changed
+    /// conditions. The server must be built with the patch.
     #[arg(long, value_name = "FILE")]
     diff: Option<PathBuf>,
-    /// The server without the patch: `etcd=PATH`. A known defect then fails a run if only the
-    /// patched server shows it. Without `--diff`, the functions that differ count as changed, so
-    /// build both with the same Go and settings.
+    /// The server without your patch: `etcd=PATH`. A known bug then fails a run if only the patched
+    /// server shows it. Without `--diff`, all functions that differ between the two binaries count
+    /// as changed, so build both with the same Go version and settings.
     #[arg(long, value_name = "NAME=PATH")]
     base: Option<String>,
-    /// Do not measure which lines of a sandboxed etcd are executed. That changes no run.
+    /// Do not measure which lines of a sandboxed etcd are executed. The runs stay the same.
     #[arg(long, conflicts_with_all = ["diff", "base"])]
     no_coverage: bool,
     #[command(flatten)]
@@ -166,7 +167,7 @@ struct AppArgs {
     /// so on. Repeat the option for programs that work together.
     #[arg(long, value_name = "COMMAND")]
     app: Vec<String>,
-    /// Run so many copies of each program.
+    /// Run this many copies of each program.
     ///
     /// Each has its own host. Default: 1.
     #[arg(long, value_name = "N", requires = "app")]
@@ -177,7 +178,7 @@ struct AppArgs {
     #[arg(long, value_name = "DIR", requires_all = ["app", "apply"])]
     kubernetes: Option<PathBuf>,
     /// The manifests to apply: the controller's CRDs, and some objects for it to work on. detsim
-    /// later changes and deletes those. Each is a file or a directory.
+    /// later changes and deletes those objects. Each path is a file or a directory.
     #[arg(long, value_name = "PATHS", value_delimiter = ',', requires = "kubernetes")]
     apply: Vec<PathBuf>,
     /// The files and directories that the programs read, separated by commas.
@@ -186,7 +187,7 @@ struct AppArgs {
     /// Restart a program this long after it exits. No exit then fails a run, not even a crash.
     #[arg(long, value_name = "TIME", value_parser = time, requires = "app")]
     restart: Option<Duration>,
-    /// Show each program only so many processors.
+    /// The number of processors that each program sees.
     #[arg(long, value_name = "N", requires = "app")]
     cores: Option<u64>,
     /// Also restore the cluster from a snapshot, which loses the latest writes.
@@ -241,13 +242,14 @@ impl SuiteArgs {
 
 #[derive(Args, Debug)]
 struct ArchiveArgs {
-    /// The archive, to be kept between nights.
+    /// The directory that keeps the history.
     ///
-    /// It is created if it is missing.
+    /// It holds the seeds and failures of all earlier nightly runs, so keep it between them. It is
+    /// created if it is missing.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     archive: PathBuf,
-    /// Keep the results of single runs for only this many nights. They take about 60 MB per
-    /// core-hour. Each night's totals and failures are always kept. Default: all nights.
+    /// Keep the result of each seed only for this many nightly runs. These results take about 60 MB
+    /// per core-hour. Totals and failures are always kept. Default: keep everything.
     #[arg(long, value_name = "NIGHTS")]
     keep_runs: Option<NonZeroUsize>,
 }
@@ -304,7 +306,7 @@ pub fn merge(context: &Context, command: Merge) -> Result<u8, Usage> {
     })
 }
 
-/// Returns the exit code.
+/// Prints the result of a sweep, and returns the exit code.
 fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
     let Swept { results, goals, incomplete, json, conclusion } = swept;
     let runs = &results.runs;
@@ -325,7 +327,8 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
     if !warnings.is_empty() {
         println!("\n{}\n{warnings}", summary::WARNINGS);
     }
-    // The goals are those of generated scenarios. For others they are only in the HTML report.
+    // The coverage goals are meant for generated scenarios. For other scenarios, only the HTML
+    // report shows them.
     if runs.iter().any(|run| run.scenario == sweep::NAME) {
         print!("{}", swarm::summary(results, goals));
     }
@@ -337,7 +340,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
     code
 }
 
-/// Returns the exit code.
+/// Prints the result of a nightly run, and returns the exit code.
 fn print_night(nights: &Nights, format: &FormatArgs) -> u8 {
     let report = nights.report();
     if format.json {

@@ -1,4 +1,4 @@
-//! What `detsim` without a command runs and prints: four accidents, on one screen.
+//! The introduction that `detsim` runs without a command: four accidents, shown on one screen.
 
 use detsim_campaign::shown;
 use detsim_jobs::run::{Demonstration, Runs};
@@ -34,8 +34,8 @@ pub fn scenarios() -> Vec<String> {
     ACCIDENTS.iter().map(|(name, _)| (*name).to_owned()).collect()
 }
 
-/// The screen for these runs. It is `None` unless each is a plain
-/// pass, because only the usual report explains anything else.
+/// Renders the introduction for these runs. Returns `None` unless every run passed without remarks,
+/// because only the normal output can explain other results.
 pub fn screen(program: &str, done: &Runs) -> Option<String> {
     let runs = &done.runs;
     let directory = shown(&done.conclusion.directory);

@@ -1,4 +1,4 @@
-//! Describes a real cluster: its zones, links, disks, processors and data.
+//! Describes the cluster that a benchmark measures: its zones, links, disks, processors and data.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use detsim_campaign::{Usage, shown};
 use super::processor::Processor;
 use crate::disks::{Disk, usual_disks};
 
-/// A cluster. The default has three members in one data centre.
+/// The options that describe a cluster. The default is three members in one data centre.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterOptions {
     /// The name of each zone, and the number of its members.
@@ -21,33 +21,35 @@ pub struct ClusterOptions {
     pub client_zone: Option<String>,
     /// The disk of each member.
     pub disk: Disk,
-    /// Of 10,000 messages and syncs, so many take twice as long, and may double again.
+    /// The probability, in parts of 10,000, that a message or a sync takes twice as long. The time
+    /// may double again with the same probability.
     pub tail: Option<u32>,
-    /// The number of cores of each host. It needs real servers.
+    /// The number of cores of each host. Only real servers are affected by cores.
     pub cores: Option<u32>,
     /// The speed of those cores.
     pub cpu: Option<Processor>,
-    /// The data with which it begins.
+    /// The data with which the cluster begins.
     pub preload: Option<Preload>,
     /// Flags of etcd for each member, such as `snapshot-count=5000`.
     pub flags: Vec<String>,
 }
 
-/// What a round-trip time is between.
+/// The hosts between which a round-trip time applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Distance {
-    /// The hosts of one zone, and clients that have no zone.
+    /// Hosts within one zone. It also applies between members and clients that have no zone.
     Local,
     /// Two zones, whose names are joined by a hyphen.
     Pair(String),
-    /// All pairs of zones that have no time of their own. If there is one zone, its hosts.
+    /// All pairs of zones that have no time of their own. If there is only one zone, the time
+    /// applies within that zone.
     Others,
 }
 
 /// The data with which a cluster begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preload {
-    /// Generated keys of so many bytes.
+    /// Generated keys with this total size in bytes.
     Bytes(u64),
     /// The content of this snapshot file.
     Snapshot(PathBuf),
@@ -75,17 +77,17 @@ impl ClusterOptions {
     }
 }
 
-/// A cluster as scenarios describe it.
+/// A cluster, translated into the statements of a scenario.
 pub(super) struct Cluster {
     /// Each zone's name and members.
     pub zones: Vec<(String, Vec<String>)>,
-    /// Whether its zones are apart.
+    /// Whether the cluster has several zones with round-trip times between them.
     pub is_spread: bool,
-    /// Whether the leader may be better off in some of them.
+    /// Whether the zones differ in size or distance, so that the leader's zone affects the figures.
     pub is_unequal: bool,
-    /// The first lines of its scenarios, up to the `cluster` statement.
+    /// The first lines of a scenario, up to and including the `cluster` statement.
     declaration: String,
-    /// The statements that then describe its hardware and data.
+    /// The statements that follow, which describe the hardware and the data.
     setup: Vec<String>,
 }
 
@@ -147,7 +149,7 @@ impl Cluster {
         Ok(Cluster { zones, is_spread, is_unequal: is_spread && !is_symmetric, declaration, setup })
     }
 
-    /// Whether it has a member of this name.
+    /// Whether the cluster has a member with this name.
     pub fn has(&self, member: &str) -> bool {
         self.zones.iter().flat_map(|(_, names)| names).any(|name| name == member)
     }
@@ -157,7 +159,8 @@ impl Cluster {
         self.zones.iter().map(|(_, names)| names.len()).sum()
     }
 
-    /// The statements that start it, with further flags, each after a space.
+    /// The statements that declare and start the cluster. `flags` are extra flags of etcd, each
+    /// preceded by a space.
     pub fn statements(&self, flags: &str) -> Vec<String> {
         let mut lines = vec![format!("{}{flags}", self.declaration)];
         lines.extend(self.setup.iter().cloned());
@@ -166,7 +169,7 @@ impl Cluster {
     }
 }
 
-/// The zones, with `clients` among the hosts of theirs.
+/// Adds the host `clients` to the zone `own`. If no member is in that zone, the zone is added too.
 fn with_clients(
     zones: &[(String, Vec<String>)],
     own: Option<&String>,
@@ -179,7 +182,8 @@ fn with_clients(
     places
 }
 
-/// For each round trip, the indices of its two zones and its time.
+/// Lists the pairs of zones that have a round-trip time, as indices into `zones`, each with that
+/// time.
 fn distances(
     zones: &[(String, Vec<String>)],
     options: &ClusterOptions,
@@ -188,7 +192,8 @@ fn distances(
     let mut distances = Vec::new();
     for (distance, takes) in &options.rtt {
         let Distance::Pair(pair) = distance else { continue };
-        // Zone names may contain hyphens.
+        // Zone names may contain hyphens, so try each hyphen, and prefer a split into two known
+        // zones.
         let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
         let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
         let Some((one, other)) = best.filter(|(one, other)| one != other) else {

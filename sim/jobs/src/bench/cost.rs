@@ -1,26 +1,30 @@
-//! Estimates what a simulated benchmark will cost, from its script alone. The constants are rough,
-//! and were compared with only a few runs. The rate of a closed loop is a guess.
+//! Estimates the CPU time of a simulated benchmark from its script alone, to warn the user before a
+//! long one. The constants are rough, and were compared with only a few runs.
 
 use detsim::language::Script;
 use detsim::language::ast::{Origin, Statement};
 use detsim::language::value::Settings;
 
-/// The CPU seconds of one sandboxed member: for its start, for a simulated second, for a request to
-/// the cluster, and for a byte of a value.
+/// The CPU seconds that one sandboxed member needs to start.
 const START: f64 = 0.3;
+/// The CPU seconds of one member for each simulated second.
 const SECOND: f64 = 0.02;
+/// The CPU seconds of one member for each request to the cluster.
 const REQUEST: f64 = 2.5e-4;
+/// The CPU seconds of one member for each byte of a value.
 const BYTE: f64 = 2e-8;
-/// detcd in the loop world takes this share of that.
+/// detcd in the loop world needs this fraction of a sandboxed member's CPU time.
 const LOOP_SHARE: f64 = 0.15;
-/// A client of a closed loop sends about so many requests a second, and all at most so many.
+/// A guess at the requests per second in a closed loop: those of one client, and the most that all
+/// clients send together.
 const CLOSED_LOOP: (u64, u64) = (60, 30_000);
-/// Nor do they send more bytes than this.
+/// The most bytes per second that the clients of a closed loop are assumed to send.
 const CLOSED_LOOP_BYTES: u64 = 200 << 20;
-/// A ramp and the constant loads after it cost about so many times as much as the ramp alone.
+/// A ramp is followed by constant loads. Together they cost about this many times as much as the
+/// ramp alone.
 const RAMP: f64 = 5.0;
 
-/// The requests of a workload in a second.
+/// The requests per second of a workload. For a ramp, it includes the factor [`RAMP`].
 fn rate(settings: &Settings) -> f64 {
     match (settings.ramp("rate"), settings.number("clients")) {
         (Some((from, to)), _) if from != to => RAMP * from.midpoint(to) as f64,
@@ -32,7 +36,7 @@ fn rate(settings: &Settings) -> f64 {
     }
 }
 
-/// The CPU seconds of one run.
+/// The estimated CPU seconds of one run.
 pub(super) fn seconds(script: &Script, is_sandboxed: bool) -> f64 {
     let mut size = 0;
     let mut per_second = SECOND;
@@ -56,7 +60,7 @@ pub(super) fn seconds(script: &Script, is_sandboxed: bool) -> f64 {
     size as f64 * per_member * if is_sandboxed { 1.0 } else { LOOP_SHARE }
 }
 
-/// What to tell a user before runs that take so many CPU seconds, if that is long.
+/// A warning about runs that need this many CPU seconds. `None` if that is less than 20.
 pub(super) fn warning(seconds: f64) -> Option<String> {
     let time = match seconds {
         ..20.0 => return None,

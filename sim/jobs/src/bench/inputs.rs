@@ -1,5 +1,5 @@
-//! Says what a benchmark's figures rest on: which inputs were given, which were assumed, and which
-//! of those can change the answer.
+//! Writes the notes that say how far to trust a benchmark: which inputs the user gave, which ones
+//! detsim assumed, and which assumptions could change the result.
 
 use std::collections::BTreeMap;
 
@@ -22,18 +22,18 @@ const BENCHMARK: &str = "give the number of cores and the output of etcd's `benc
 const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and of up to 50% in \
      a p99 or a rate.";
 
-/// Something that the model needs to know.
+/// A property of the cluster that the simulation needs to know, such as the latency of syncs.
 #[derive(Default)]
 struct Input {
     name: &'static str,
     is_given: bool,
-    /// What is assumed otherwise.
+    /// The value that is assumed if the user gives none.
     default: String,
     /// The other values that are plausible.
     range: &'static str,
-    /// Whether one of those changes the answer by more than a quarter.
+    /// Whether a value in `range` would change the result by more than a quarter.
     matters: bool,
-    /// What settles it.
+    /// How the user can measure the real value.
     measurement: &'static str,
 }
 
@@ -45,14 +45,15 @@ pub(super) fn disk(script: &Script) -> DiskModel {
     })
 }
 
-/// Whether the clients of a script wait for an answer before they send again.
+/// Whether the clients of a script wait for each response before they send the next request.
 pub(super) fn is_closed_loop(script: &Script) -> bool {
     script.statements().any(|(_, statement)| {
         matches!(statement, Statement::Workload(it) if it.kind == KV && it.settings.has("clients"))
     })
 }
 
-/// Sentences on how far to trust the figures of a subject, whose script is as the user gave it.
+/// Returns sentences on how far to trust the figures of a subject. `script` must be the script as
+/// the user gave it, without the defaults that detsim adds.
 pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<String> {
     let mut notes = Vec::new();
     if choice.is_deterministic() {
@@ -104,7 +105,8 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             is_given: has_option("latency"),
             default: "local round trips of 0.4 to 2 ms".to_owned(),
             range: "local round trips of 0.1 ms",
-            // A request has one of them, or up to three if the members are not apart.
+            // A write needs one local round trip (1.1 ms on average). It needs up to three if the
+            // links between members are local too.
             matters: is_large(subject, network_ns.min(if has_links { 1.1e6 } else { 3.3e6 })),
             measurement: PING,
         },
@@ -172,20 +174,22 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.iops.is_some(),
             default: "no limit on IOPS".to_owned(),
             range: "a limit of 500 IOPS",
-            // A sync takes two requests, and another one for each 256 KB.
+            // A sync counts as two I/O operations, plus one for each 256 KB.
             matters: 2.0 * syncs + bytes / 262_144.0 > 500.0 && is_large(subject, 8e6),
             measurement: FIO,
         },
     ]
 }
 
-/// Whether a change is more than a quarter of the median write, or else of the median read.
+/// Whether `change_ns` is more than a quarter of the median write latency. Without writes, the
+/// median of all requests is used.
 fn is_large(subject: &Subject, change_ns: f64) -> bool {
     let median_ns = subject.median("write.p50_ns").or(subject.median("all.p50_ns"));
     median_ns.is_some_and(|median_ns| change_ns > median_ns / 4.0)
 }
 
-/// A warning if a run has lacked the periodic work of a member, which causes much of the tail.
+/// Returns a warning if the run was too short to include a member's periodic work (backend commits
+/// and Raft snapshots), which causes much of the tail latency.
 fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
     let flag = |name: &str| {
         let flags = script.statements().flat_map(|(_, statement)| statement.flags());
@@ -213,7 +217,7 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
     })
 }
 
-/// How the limits that the user has given are enforced.
+/// Returns a sentence on how the user's disk limits were enforced, if there are any.
 fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
     let how = match disk.throttle.unwrap_or_default() {
         _ if !choice.is_deterministic() => {

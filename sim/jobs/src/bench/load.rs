@@ -19,23 +19,24 @@ pub struct Setup {
     pub load: Vec<String>,
     /// The cluster.
     pub cluster: ClusterOptions,
-    /// The zone of the leader. `None` means each in turn, if the zones are unequal.
+    /// The zone of the leader. With `None`, each zone is tried in turn if the zones differ.
     pub leader: Option<String>,
     /// For how long the load is measured. `None` means 10 s.
     pub time: Option<Duration>,
-    /// For how long it runs before that. `None` means 1 s.
+    /// For how long the load runs before it is measured. `None` means 1 s.
     pub warm_up: Option<Duration>,
 }
 
-/// A load that has been read.
+/// The parsed value of `--load`.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Load {
     name: String,
     /// A rate or a ramp.
     rate: Value,
-    /// Whether it has the requests and the limits of `etcdctl check perf`.
+    /// Whether the load has the requests and the limits of `etcdctl check perf`.
     is_check_perf: bool,
-    /// The size of its database.
+    /// The size of the database with which the cluster begins, for a class of etcd's hardware
+    /// guide.
     megabytes: Option<u64>,
     settings: Settings,
 }
@@ -52,7 +53,8 @@ const SETTINGS: [Legal; 9] = [
     ("watchers", ValueType::Count, 0..=500),
 ];
 
-/// Names and requests per second. Those with megabytes are the classes of etcd's hardware guide.
+/// The named loads, each with its requests per second and its database size in megabytes. The loads
+/// with a size are the classes of etcd's hardware guide.
 const NAMED: [(&str, u64, Option<u64>); 7] = [
     ("check-perf-s", 150, None),
     ("check-perf-m", 1_000, None),
@@ -106,12 +108,12 @@ impl Load {
         })
     }
 
-    /// Whether its requests come at one rate, whatever the cluster does.
+    /// Whether the requests arrive at a constant rate, regardless of how fast the cluster responds.
     pub fn is_steady(&self) -> bool {
         matches!(self.rate, Value::Rate(_)) && !self.is_closed_loop()
     }
 
-    /// Whether each client waits for its answer before it sends again.
+    /// Whether each client waits for its response before it sends the next request.
     pub fn is_closed_loop(&self) -> bool {
         self.settings.has("clients")
     }
@@ -121,7 +123,7 @@ impl Load {
         self.settings.number("reads") != Some(10_000)
     }
 
-    /// What a reader must know about this load.
+    /// A caveat that the report must show for this load, if there is one.
     pub fn note(&self) -> Option<String> {
         let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies the \
              same criteria. The real check can still fail on a cluster that passes here, \
@@ -129,7 +131,8 @@ impl Load {
         self.is_check_perf.then(|| note.to_owned())
     }
 
-    /// The cluster that the options describe, or a running one if that has `endpoints`.
+    /// Describes the cluster for this load. `endpoints` is the number of members of a running
+    /// cluster, or 0 if detsim starts the cluster itself.
     pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
         if endpoints > 0 && (*options != ClusterOptions::default() || self.megabytes.is_some()) {
             return Err(Usage(
@@ -155,15 +158,15 @@ impl Load {
         Ok(cluster)
     }
 
-    /// The `option` statements of its clients.
+    /// The `option` statements that configure the load's clients.
     pub fn options(&self) -> impl Iterator<Item = String> {
         let connections = self.settings.number("connections");
-        // The clients of etcd's `benchmark` do not give up.
+        // The clients of etcd's `benchmark` never time out, so ours get a long timeout.
         let patience = self.is_closed_loop().then(|| "option client-timeout=1m".to_owned());
         connections.map(|count| format!("option connections={count}")).into_iter().chain(patience)
     }
 
-    /// The statements that start the load. It has so many `watchers` unless it says otherwise.
+    /// The statements that start the load. `watchers` is the default for `watchers=`.
     pub fn workloads(&self, watchers: u64) -> Vec<String> {
         let mut requests = match self.settings.number("clients") {
             Some(clients) => format!("workload kv clients={clients}"),
@@ -187,7 +190,7 @@ impl Load {
         [requests].into_iter().chain((watchers > 0).then_some(watch)).collect()
     }
 
-    /// The statements that hold a steady load to its limits.
+    /// The performance expectations that the cluster must meet under this load. A ramp has none.
     fn expectations(&self) -> Vec<String> {
         let Value::Rate(rate) = self.rate else { return Vec::new() };
         let mut lines = Vec::new();

@@ -32,24 +32,24 @@ pub use self::servers::{ServerOptions, servers};
 
 /// The result of a measurement.
 pub struct Measured<R> {
-    /// The figures.
+    /// The measured figures.
     pub report: R,
-    /// The same in three formats.
+    /// The same figures as text, JSON and CSV.
     pub rendered: Rendered,
     /// A test case for each run, and for each verdict about the figures.
     pub cases: Vec<RunSummary>,
-    /// The exit code of the worst case, and the directory.
+    /// The exit code of the worst case, and the output directory.
     pub conclusion: Conclusion,
 }
 
-/// The figures of a measurement as texts.
+/// The figures of a measurement in three formats.
 #[derive(Debug)]
 pub struct Rendered {
-    /// For a terminal.
+    /// Text for a terminal.
     pub text: String,
-    /// As `figures.json` has them.
+    /// The content of `figures.json`.
     pub json: String,
-    /// With a row for each run.
+    /// A table with one row for each run.
     pub csv: String,
 }
 
@@ -68,14 +68,16 @@ fn conclude<R>(
     Measured { report, rendered, cases, conclusion }
 }
 
-/// Figures may be kept as a baseline, so they must say themselves that runs are missing.
+/// Adds a note to each subject if a signal has arrived. The figures may be saved as a baseline, so
+/// they must themselves say that runs are missing.
 fn note_interrupt(subjects: &mut [Subject]) {
     for subject in subjects.iter_mut().filter(|_| interrupt::is_requested()) {
         subject.note("The measurement was interrupted, so some runs are missing.".to_owned());
     }
 }
 
-/// The summary of a run that is there to measure. It is no shortfall if it checks nothing.
+/// Summarizes a run of a benchmark. Such a run exists to measure, so it gets no remark for checking
+/// nothing.
 fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSummary {
     let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };
     if record.policy.checkers.is_empty() && record.verdict.is_green() {
@@ -85,7 +87,8 @@ fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSumm
     summary
 }
 
-/// Begins a campaign. Runs in real time would disturb each other, so by default they take turns.
+/// Begins a campaign. Runs in real time would disturb each other, so by default only one of them
+/// runs at a time.
 fn open<'a>(
     context: &Context,
     gate: Gate,
@@ -95,7 +98,8 @@ fn open<'a>(
     Campaign::open(&Context { threads, ..context.clone() }, "bench", gate)
 }
 
-/// A subject without runs, which says whose figures it will have and what they are good for.
+/// Creates a subject, which is one measured combination of scenario, variant and server. It has no
+/// runs yet, but has notes on the limits of its world.
 fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     let servers = choice.environment().map_or(&[][..], |it| &it.servers);
     let name = |server: &detsim_record::ServerBinary| {

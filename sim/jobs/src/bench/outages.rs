@@ -1,5 +1,5 @@
-//! Measures a cluster's request latency and its write outage after faults, over many
-//! seeds, and recommends an election timeout if the evidence bears that.
+//! Measures a cluster's request latency, and how long writes stop after each kind of fault, over
+//! many seeds. It recommends an election timeout if the results support one.
 
 use std::time::Duration;
 
@@ -24,12 +24,13 @@ use crate::cases::own_case;
 
 /// For how long a run without a fault is measured.
 const FAULT_FREE: Duration = Duration::from_secs(20);
-/// So many such runs are added at a time, whatever the number of cores.
+/// Runs without a fault are added in batches of this size. It does not depend on the number of
+/// cores, so that the result does not either.
 const BATCH: u64 = 10;
 /// Real servers are observed for no longer than this, unless the user asks for it.
 const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
 
-/// So many clients watch keys, unless the load says otherwise.
+/// The number of clients that watch keys, unless the load says otherwise.
 const WATCHERS: u64 = 10;
 
 /// What to measure under faults.
@@ -41,13 +42,15 @@ pub struct OutageOptions {
     pub cluster: ClusterOptions,
     /// The election timeouts to compare. If there is none, etcd's default is measured.
     pub election_timeouts: Vec<Duration>,
-    /// The heartbeat intervals to compare. If there is none, it is a tenth of the election timeout.
+    /// The heartbeat intervals to compare. If there is none, each is a tenth of its election
+    /// timeout.
     pub heartbeat_intervals: Vec<Duration>,
     /// A setting is recommended only if it is shown to have less than one spurious election in this
     /// time. `None` means an hour, if there are several settings.
     pub tolerate: Option<Duration>,
-    /// For how long a setting is observed to show that. `None` means three times as long, which is
-    /// the least that can show it, but at most 10 minutes with real servers.
+    /// For how long a setting is observed without faults. `None` means three times `tolerate`,
+    /// which is the shortest time that can show so few elections, but at most 10 minutes with real
+    /// servers.
     pub observe: Option<Duration>,
     /// How long a member is down before it rejoins. `None` means 30 s.
     pub absence: Option<Duration>,
@@ -55,7 +58,7 @@ pub struct OutageOptions {
     pub seeds: Option<Seeds>,
 }
 
-/// What the options ask for.
+/// The cluster and the load that the options describe.
 struct Plan<'a> {
     context: &'a Context,
     options: &'a OutageOptions,
@@ -72,8 +75,9 @@ impl<'a> Plan<'a> {
         Ok(Plan { context, options, cluster: load.cluster(&options.cluster, 0)?, load })
     }
 
-    /// The faults with their scripts. With several zones each one fails, even a zone that holds the
-    /// majority: a permanent outage is worth reporting.
+    /// The faults to measure, each with the statements that inject it. If there are several zones,
+    /// each zone loses power in turn. That includes a zone with a majority of the members, because
+    /// a permanent outage is worth reporting.
     fn faults(&self) -> Vec<(Fault, String)> {
         let zones = &self.cluster.zones;
         // A cluster of fewer than three members survives only a restart.
@@ -125,8 +129,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat
-    /// interval.
+    /// Builds the scenario for one setting and one fault. An empty `fault` means none. The seed
+    /// decides at which moment within a heartbeat interval the fault happens.
     fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
         let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
@@ -149,19 +153,20 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The runs so far.
+/// A measurement in progress, with the results so far.
 struct Experiment<'a> {
     plan: Plan<'a>,
     choice: Choice,
     campaign: Campaign,
-    /// For each of the report's faults.
+    /// The statements that inject each of the report's faults.
     scripts: Vec<String>,
     report: Report,
     summaries: Vec<RunSummary>,
 }
 
 impl Experiment<'_> {
-    /// Runs cases with each seed. A case is a setting and a fault, if any, by their indices.
+    /// Runs each case with each seed. A case is the index of a setting, and the index of a fault or
+    /// `None`.
     fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
         let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
         let settings = report.settings.clone();
@@ -203,8 +208,9 @@ impl Experiment<'_> {
         });
     }
 
-    /// Observes the settings without faults, those with short outages first, until one is shown to
-    /// have few enough elections. Stopping as soon as one looks good would bias the test.
+    /// Runs the settings without faults, in the order of their outages, until one is shown to cause
+    /// few enough elections. Each setting runs for the whole `time` unless it clearly fails,
+    /// because stopping as soon as it looks good would bias the test.
     fn observe(&mut self, seeds: Seeds, time: Duration) {
         let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
         for setting in self.report.candidates() {

@@ -14,7 +14,8 @@ use super::cluster::ClusterOptions;
 use super::load::{Load, Setup};
 use super::variant;
 
-/// What `benchmark` prints before a figure, the figure's key, its name, and the factor to its unit.
+/// The figures that are compared. Each has its label in the output of `benchmark`, its key in a
+/// [`Run`], its name in messages, and the factor that converts it to the key's unit.
 const FIGURES: [(&str, &str, &str, f64); 3] = [
     ("Requests/sec:", "all.achieved_per_s", "the rate", 1.0),
     ("50% in", "all.p50_ns", "the median latency", 1e9),
@@ -24,9 +25,9 @@ const FIGURES: [(&str, &str, &str, f64); 3] = [
 /// The speed of a core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Processor {
-    /// So many percent of the speed of an Intel Xeon at 2 GHz.
+    /// A percentage of the speed of an Intel Xeon at 2 GHz.
     Percent(NonZeroU32),
-    /// The speed that explains the output of etcd's `benchmark` in this file.
+    /// The speed at which the simulation matches the output of etcd's `benchmark` in this file.
     Like(PathBuf),
 }
 
@@ -43,23 +44,25 @@ const NEEDS: &str = "--cores: to fit the speed to the output of etcd's `benchmar
      describe the load of that benchmark, as with `--load clients=100,reads=0%`. Otherwise give \
      a speed, such as `150%`";
 
-/// A real run, and the speed that explains it best.
+/// The result of a real benchmark, and the simulated speed that matches it best.
 pub(super) struct Fit {
-    /// The values of [`FIGURES`].
+    /// The real values of [`FIGURES`].
     real: Vec<f64>,
-    /// `None` if the processor hardly affects that load.
+    /// The fitted speed, or `None` if the processor hardly affects that load.
     pub speed: Option<Processor>,
 }
 
 impl Fit {
-    /// Reads the real run, and simulates a second of it with a few speeds.
+    /// Reads the real benchmark's output, and fits the speed by simulating one second of its load
+    /// at up to three speeds.
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
         let real = read(file).in_file(file).about("--cores")?;
         if !Load::read(&setup.load)?.is_closed_loop() {
             return Err(Usage(NEEDS.to_owned()));
         }
         context.monitor.note("fitting the speed of the processor");
-        // A cost is the inverse of a speed. The time for a request grows in proportion to it.
+        // A cost is the inverse of a speed. `time` is the simulated time per request, relative to
+        // the real one. It is about linear in the cost, and the fit is where it equals 1.
         let time = |cost: f64| Ok::<_, Usage>(real[0] / rate(context, setup, cost)?);
         let usual = time(1.0)?;
         // The second cost must be far enough from the first to show what the processor changes.
@@ -72,14 +75,16 @@ impl Fit {
         let solve = |[(x1, y1), (x2, y2)]: [(f64, f64); 2]| {
             (x1 + (1.0 - y1) * (x2 - x1) / (y2 - y1)).clamp(0.1, 10.0)
         };
-        // The larger batches of a slower server bend that line, so a third point corrects it.
+        // A slower server forms larger batches, so the relation is not quite linear. A third
+        // simulation corrects the first estimate.
         let guess = solve(points);
         points = [points[0], (guess, time(guess)?)];
         let cost = if (points[1].1 - 1.0).abs() < 0.03 { guess } else { solve(points) };
         Ok(Fit { real, speed: Some(speed(cost)) })
     }
 
-    /// A sentence on the speed, and one on how far a measurement is from the real run.
+    /// Returns a sentence on the fitted speed, and one on how far the measurement is from the real
+    /// benchmark.
     pub fn describe(&self, subject: &Subject) -> [String; 2] {
         let fitted = match &self.speed {
             Some(Processor::Percent(percent)) => format!(
@@ -103,7 +108,8 @@ fn speed(cost: f64) -> Processor {
     Processor::Percent(NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN))
 }
 
-/// The requests per second of a short simulation, in which computing costs so much.
+/// Simulates the load briefly, and returns the requests per second. `cost` is the inverse of the
+/// processor's speed.
 fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let short = Setup {
         cluster: ClusterOptions { cpu: Some(speed(cost)), ..setup.cluster.clone() },

@@ -6,7 +6,8 @@ use std::{env, fs};
 use detsim::measure::alerts::{self, Fired, Series};
 use detsim_process::Scratch;
 
-/// The alerts that fire, and whether `promtool` has said so, and not detsim's own evaluation.
+/// Returns the alerts that fire, and whether `promtool` evaluated them. If it is missing or fails,
+/// detsim evaluates the alerts itself.
 pub(super) fn fired(series: &Series) -> (Vec<Fired>, bool) {
     by_promtool(series).map_or_else(|| (alerts::evaluate(series), false), |fired| (fired, true))
 }

@@ -1,4 +1,5 @@
-//! Follows a ramp with constant loads, until they enclose the saturation point.
+//! Finds a cluster's saturation point. A ramp, which is a rising request rate, gives a first
+//! estimate. Runs at constant rates then narrow it down.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,12 +18,14 @@ use super::usual_error;
 
 /// A constant load begins this long after the faults that precede it, so that elections are over.
 const RECOVERY: Duration = Duration::from_secs(10);
-/// Parts of the errors that too high a rate can cause.
+/// Substrings of the errors that overload can cause. Any other frequent error means that the
+/// measurement is not valid.
 const OF_OVERLOAD: [&str; 4] = ["deadline exceeded", "timed out", "too many requests", "leader"];
 
 /// The first ramp of a script.
 pub(super) struct Ramp {
-    /// What precedes the ramp's `run`, without its workload, its warm-up and its scheduled faults.
+    /// The scenario up to the ramp's `run` statement, without the ramp's workload, its warm-up, and
+    /// the faults that are scheduled for it.
     setup: Loaded,
     workload: Named,
     rates: RangeInclusive<u64>,
@@ -31,7 +34,7 @@ pub(super) struct Ramp {
 }
 
 impl Ramp {
-    /// `None` if the scenario has no ramp, or only in a `repeat`.
+    /// Finds the ramp of a scenario. `None` if it has no ramp, or has one only inside a `repeat`.
     pub fn of(scenario: &Loaded) -> Option<Ramp> {
         let mut lines = Vec::new();
         let mut scheduled = Vec::new();
@@ -73,6 +76,7 @@ impl Ramp {
         None
     }
 
+    /// Builds the script that runs the ramp's workload at a constant `rate` for `time`.
     fn constant(&self, rate: u64, time: Duration) -> Script {
         let mut script = self.setup.script.clone();
         let statements = self.setup.script.statements().map(|(_, statement)| statement);
@@ -91,7 +95,8 @@ impl Ramp {
         script
     }
 
-    /// A load that was cut short for its memory still counts if it has run for the `least` time.
+    /// Measures the backlog of requests in a run at a constant rate. A run that was stopped early
+    /// for lack of memory still counts if it has lasted for the `least` time.
     fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, (Verdict, String)> {
         let measured = period(&record.history, record.history.ended);
         let is_long_enough = record.verdict == Verdict::Undecided
@@ -112,7 +117,8 @@ impl Ramp {
     ///
     /// # Errors
     ///
-    /// The verdict of a constant load that has failed for another reason, and a sentence on it.
+    /// If a run at a constant rate fails for another reason than overload. The error has its
+    /// verdict, and a sentence that explains it.
     pub fn confirm(
         &self,
         choice: &Choice,
@@ -126,7 +132,8 @@ impl Ramp {
                 |why| format!("The saturation point is unknown. At a constant {rate}/s: {why}");
             let mut last = None;
             let grows = keeps_growing(least, |time| {
-                // Each trial is longer by what the user has asked for beyond the least time.
+                // If the user has asked for more than the least time, each trial is longer by the
+                // difference.
                 let time = time + self.time.saturating_sub(least);
                 last = None;
                 let record = last.insert(run_in(

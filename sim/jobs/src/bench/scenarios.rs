@@ -31,14 +31,14 @@ use super::{
 };
 use crate::cases::own_case;
 
-/// A run with more operations gets no report of its own, because no browser would show that.
+/// A run with more operations gets no HTML report, because a browser could not display it.
 const REPORT_OPERATIONS_MAX: u64 = 50_000;
 
 const BUSY: &str =
     "detsim's own clients used more than half a core, and may have limited the load.";
 
-/// What to measure. Each of the context's servers is measured by itself, and compared with the
-/// first, unless a scenario mixes them.
+/// What to measure. Each of the context's servers is measured separately and compared with the
+/// first, unless a scenario runs several of them in one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Names, groups or files of scenarios. If there is none, the `setup` is measured. If that is
@@ -57,18 +57,20 @@ pub struct Options {
     pub baseline: Option<PathBuf>,
     /// By how many parts of 10,000 a median may be worse than the baseline's.
     pub tolerance_per_10k: u32,
-    /// The figures may become a baseline, and so get the seeds of a comparison.
+    /// Whether the figures may be saved as a baseline. They then get as many seeds as a comparison
+    /// needs.
     pub is_kept: bool,
 }
 
-/// What is run for one subject.
+/// The scenarios and the world that are run for one subject of the report.
 struct Case {
-    /// Seeds take these in turn.
+    /// One scenario for each zone in which the leader is tried. The seeds use them in turn.
     placed: Vec<Placed>,
-    /// The first of them, without the defaults that were added.
+    /// The script of the first scenario, without the defaults that detsim has added.
     given: Script,
     choice: Choice,
-    /// The index of the subject that it is compared with, which may be its own.
+    /// The index of the subject with which this one is compared. If that is its own index, there is
+    /// no comparison.
     first: usize,
 }
 
@@ -164,7 +166,7 @@ fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
     Ok(statements.flat_map(|(_, statement)| statement.flags()).any(|flag| flag.name == SERVER))
 }
 
-/// For each subject, its counterpart in a stored baseline.
+/// For each subject, finds the matching subject in a stored baseline.
 fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
     let text = std::fs::read_to_string(file).in_file(file).about("--baseline")?;
@@ -177,7 +179,8 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let counterpart = |now: &Subject| {
         let alike =
             stored.iter().filter(|it| it.scenario == now.scenario && it.variant == now.variant);
-        // A new release is held against the old one.
+        // Prefer the same server. Any other also matches, so that a new release can be compared
+        // with the old one.
         let found = alike.min_by_key(|it| it.server != now.server).cloned();
         found.ok_or_else(|| wrong(format!("the baseline has no figures of {}; save a new one with `--json`", now.name())))
     };
@@ -189,7 +192,7 @@ struct Done {
     record: RunRecord,
     run: Run,
     requests: Vec<(&'static str, Requests)>,
-    /// Why its ramp has no saturation point.
+    /// If the run has a ramp whose saturation point was not found: the verdict and the reason.
     unconfirmed: Option<(Verdict, String)>,
 }
 
@@ -223,7 +226,7 @@ fn run_case(case: &Case, seed: u64) -> Done {
     Done { record, run, requests: measured.requests, unconfirmed }
 }
 
-/// What the files of a scenario are named after: `load-200` for `load 200/s`.
+/// The base name of a scenario's files: `load-200` for `load 200/s`.
 fn stem(scenario: &str) -> String {
     let load = scenario
         .strip_prefix("load ")
@@ -233,7 +236,8 @@ fn stem(scenario: &str) -> String {
     })
 }
 
-/// Saves a run that has failed, or the report of one that is to be shown. Returns that report.
+/// Saves a failed run, or only the HTML report of a run that `is_shown`. Returns the report's file
+/// name, if one was written.
 fn save(
     directory: &OutputDirectory,
     record: &RunRecord,
@@ -251,7 +255,8 @@ fn save(
     directory.put_run(&html_report, record, &summary.command).map(|_| Some(html_report))
 }
 
-/// Writes a scenario as it is run, and returns it under that file's name, for replays.
+/// Writes a scenario to a file, exactly as it is run. Returns it under that file's name, which
+/// replay commands use.
 fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
     let file = directory.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
@@ -259,7 +264,7 @@ fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Res
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }
 
-/// Each subject against the first of its group, and against its stored counterpart if it has one.
+/// Compares each subject with the first of its group, and with its stored baseline if there is one.
 fn comparisons(
     options: &Options,
     cases: &[Case],
@@ -334,8 +339,8 @@ fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
     cost::warning(count * each.sum::<f64>())
 }
 
-/// Runs each case with each seed, and adds the figures to its subject. Returns the judged runs, and
-/// a test case for each saturation point that stays unknown.
+/// Runs each case with each seed, and adds the figures to its subject. Returns the runs with their
+/// final verdicts, and a test case for each saturation point that was not found.
 fn measure(
     context: &Context,
     campaign: &Campaign,

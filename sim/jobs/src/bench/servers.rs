@@ -1,5 +1,5 @@
-//! Measures the cost and speed of real servers on one machine. Servers
-//! alternate, so that noise affects them equally. Trust the ratios more than the absolute figures.
+//! Measures the speed, CPU time and memory of real servers on one machine. The servers take turns,
+//! so that noise affects them equally. Trust the ratios more than the absolute figures.
 
 use std::error::Error;
 use std::io;
@@ -33,10 +33,10 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 const WATCHERS: usize = 100;
 
-/// Clients that fill a new cluster.
+/// The number of clients that fill a new cluster with keys.
 const WRITERS: usize = 64;
 
-/// Room for the history of a million objects: etcd's default ends at about 100,000.
+/// A quota with room for the history of a million objects. etcd's default is full at about 100,000.
 const QUOTA_BYTES: u64 = 32 << 30;
 
 const SETTINGS: [Legal; 4] = [
@@ -46,7 +46,7 @@ const SETTINGS: [Legal; 4] = [
     ("rate", ValueType::Rate, 1..=100_000),
 ];
 
-/// What is measured as one.
+/// One measured part of a round: a load of the set `small`, or a phase of the set `kubernetes`.
 #[derive(Clone, Copy, Debug)]
 enum Part {
     Load(Load),
@@ -151,7 +151,8 @@ struct Cluster {
     world: ProcessWorld,
     addresses: Vec<String>,
     tls: Option<&'static Tls>,
-    /// Its clients, from the first phase on.
+    /// The clients that imitate kube-apiserver. They connect in the first phase, and stay
+    /// connected.
     api_server: Option<ApiServer>,
 }
 
@@ -230,7 +231,7 @@ impl Cluster {
         self.measure(|| clients.drive(&mut progress))
     }
 
-    /// Measures calls, given what makes them and returns their latencies.
+    /// Measures one round. `calls` sends the requests, and returns their latencies.
     fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
         let began = self.world.now();
         let cpu = self.cpu();
@@ -272,7 +273,8 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
         identified.push(server);
     }
     let parts = plan.parts(&identified);
-    // One cluster at a time has the machine, and each load says when it begins.
+    // Only one cluster runs at a time. Each load prints its own progress, so the campaign shows
+    // none.
     let alone = Context { threads: Some(1), monitor: &Silent, ..context.clone() };
     let campaign = Campaign::open(&alone, "bench", Gate::default())?;
     let names = servers.iter().map(|(name, _)| name.clone()).collect();

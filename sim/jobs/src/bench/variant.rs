@@ -8,7 +8,8 @@ use detsim_campaign::{Choice, Loaded, Usage};
 use super::inputs;
 use crate::disks::USUAL_BANDWIDTH;
 
-/// The scenario with `option benchmark`, and with a variant, which may be empty.
+/// Returns the scenario with `option benchmark` and with a variant applied. An empty variant
+/// changes nothing.
 pub(crate) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let is_benchmark = Options::of(&scenario.script, 0).is_benchmark();
     with(&with(scenario, variant)?, if is_benchmark { "" } else { "option benchmark" })
@@ -22,8 +23,9 @@ pub(crate) fn with_usual_disk(scenario: &Loaded, choice: &Choice) -> Result<Load
     with(scenario, &format!("disk all bandwidth={} usual", show_size(USUAL_BANDWIDTH)))
 }
 
-/// The scenario with flags such as `election-timeout=500`, with a statement, or with nothing. The
-/// text is changed, and not the script, so that its choices remain.
+/// Applies a variant to a scenario. The variant is flags such as `election-timeout=500`, a
+/// statement, or empty. This edits the scenario's text and not its script, so that its random
+/// choices are preserved.
 fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
     let find = |lines: &[String], word: &str| {
@@ -46,7 +48,8 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
         }
         Some("option") => lines.insert(cluster, variant.to_owned()),
         Some(word) => {
-            // A line of the same kind that precedes the load would override it.
+            // Insert it after the last statement of the same kind that precedes the load, which
+            // would otherwise override it.
             let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
             let last = setup.iter().rposition(|it| it.starts_with(&format!("{word} ")));
             lines.insert(
@@ -59,7 +62,7 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"), scenario.registry)?.0)
 }
 
-/// A line without its comment, and without the flags that have the names of these.
+/// Removes a line's comment, and the flags that `flags` sets too.
 fn without_flags(line: &str, flags: &str) -> String {
     let flags = flags.split_whitespace().map(|it| it.trim_start_matches('-'));
     let name = |word: &str| word.split_once('=').map(|it| it.0.to_owned());

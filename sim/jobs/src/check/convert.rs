@@ -9,15 +9,15 @@ use detsim_record::{
 use detsim::check::{self, Checker};
 use detsim_foreign::objects::{self, End};
 
-/// Describes the source of a history of etcd, and names the operations in its findings by their
-/// `locations`.
+/// Describes where an imported history of etcd came from. In the findings, it also replaces each
+/// operation's number by its location in the original file.
 pub fn locate(history: &History, checks: &mut [CheckReport], locations: Vec<String>) -> Source {
     let mut is_linearizable = true;
     for finding in checks.iter_mut().flat_map(|report| &mut report.findings) {
         is_linearizable &= finding.checker != Checker::Linearizability.name();
         finding.explanation = with_locations(&finding.explanation, &locations);
     }
-    // A restore begins another history, which one order cannot span.
+    // A restore begins a new history, so no single order can span both sides of it.
     let has_order = !is_linearizable && history.restored.is_empty() && history.imported == 0;
     let order = has_order.then(|| check::longest_order(history)).flatten();
     Source { locations, clock: Clock::Nanoseconds, order }
@@ -39,8 +39,8 @@ fn with_locations(text: &str, locations: &[String]) -> String {
     located
 }
 
-/// A violation in another database's history. Its operations are indexes into that history, and it
-/// has no time, until `as_shown` has seen it.
+/// Converts a violation in another database's history into a finding. Until [`as_shown`] has
+/// processed the finding, it has no time, and its operations are indexes into the original history.
 pub fn finding(violation: objects::Violation) -> Finding {
     Finding {
         checker: Checker::Linearizability.name().to_owned(),
@@ -49,8 +49,8 @@ pub fn finding(violation: objects::Violation) -> Finding {
     }
 }
 
-/// Converts another database's history, and numbers the operations in it and in the `report` by
-/// invocation. They keep their original text.
+/// Converts another database's history for display. The operations keep their original text, and
+/// are renumbered by invocation time, both in the history and in `report`.
 pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (History, Source) {
     let clock = clock(&history.operations);
     let mut sorted: Vec<_> = history.operations.iter().enumerate().collect();
@@ -77,8 +77,9 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
     (History { operations, ended, ..History::default() }, source)
 }
 
-/// Timestamps are shown only if the file has them beside the order of its events, by which it was
-/// judged, and they agree with that order. Porcupine's have no unit.
+/// Decides whether reports show the file's timestamps, or only the order of its events. The checker
+/// has used the order, so timestamps are shown only if they agree with it. Porcupine's timestamps
+/// have no unit, and count as an order.
 fn clock(operations: &[objects::Operation]) -> Clock {
     let ends = |op: &objects::Operation| [(op.invoked, op.times.0), (op.returned, op.times.1)];
     let mut events: Vec<(u64, u64)> = operations.iter().flat_map(ends).collect();

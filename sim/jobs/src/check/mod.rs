@@ -35,8 +35,8 @@ pub struct Options {
 pub struct Checked {
     /// A test case for each file, or for each of its keys.
     pub cases: Vec<RunSummary>,
-    /// That of the worst verdict. An unreadable file does not stop the other checks, but gives the
-    /// code of a usage error even if they pass.
+    /// The exit code of the worst verdict. An unreadable file does not stop the other checks. It
+    /// gives the code of a usage error unless another file has a failure.
     pub exit_code: u8,
 }
 
@@ -69,7 +69,7 @@ pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
     Ok(Checked { cases: results.cases, exit_code })
 }
 
-/// Of a bundle, it reads only the record. None of its programs is run.
+/// Reads a history file. From a bundle it reads only the record, and runs none of the programs.
 fn read(context: &Context, path: &Path, assumptions: &Assumptions) -> Result<Imported, Usage> {
     if path.extension() != Some("bundle".as_ref()) {
         return import::read(path, assumptions).map_err(|error| Usage(error.to_string()));
@@ -91,9 +91,9 @@ fn worst(cases: &[RunSummary]) -> Verdict {
 struct Results<'a> {
     context: &'a Context,
     gate: Gate,
-    /// It is created for the report of the first failure.
+    /// The output directory, which is created only when a failure needs an HTML report.
     directory: Option<OutputDirectory>,
-    /// One for each part of each file.
+    /// One test case for each part of each file.
     cases: Vec<RunSummary>,
 }
 
@@ -156,7 +156,8 @@ impl Results<'_> {
         self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
     }
 
-    /// Writes a report and returns its path.
+    /// Writes the HTML report of a failed check, and returns its path. `again` is the command that
+    /// repeats the check.
     fn write_report(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
         let directory = match &mut self.directory {
             Some(directory) => directory,
@@ -174,7 +175,7 @@ fn checks(record: &RunRecord) -> Vec<String> {
     lines.extend(record.waivers().iter().map(|line| format!("waived       {line}")));
     lines.extend(record.not_checked.iter().map(|line| format!("not checked  {line}")));
     lines.extend(story::findings(record, Detail::Verbose).lines().map(str::to_owned));
-    // Only our own records know their server.
+    // Only detsim's own records say which server was tested.
     if record.source.is_none() {
         lines.extend(Tally::of([&RunSummary::of(record)]).lines());
     }
@@ -184,8 +185,8 @@ fn checks(record: &RunRecord) -> Vec<String> {
     lines
 }
 
-/// Checks one part of a history and wraps the result in a run record. Also says why another tool
-/// may disagree with a finding, if that is known.
+/// Checks one part of a history, and wraps the result in a run record. Also returns a note on why
+/// another tool may disagree with a finding, if that is known.
 fn verdict(
     context: &Context,
     path: &Path,
@@ -286,6 +287,7 @@ fn report_name(record: &RunRecord) -> String {
     record.scenario.chars().map(keep).collect()
 }
 
+/// The command that repeats the check of one file.
 fn again(context: &Context, path: &Path) -> String {
     context.command(&["check", &shown(path)], &context.criteria.arguments())
 }

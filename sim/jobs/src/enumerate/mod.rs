@@ -3,10 +3,11 @@
 //! operation of one member with one kind of crash: a kill after it, a power loss after it, or a
 //! power loss halfway through it, which may tear a write.
 //!
-//! Each point runs the same script with a `kill-at` line added before anything starts, so a failure
-//! is saved as an ordinary plan. Up to the crash, the run is identical to the crash-free run. Data
-//! loss is detected by the script's checkers and by comparison with the crash-free run. A plan
-//! replay lacks that comparison; to reproduce its findings, enumerate the single point.
+//! Each crash point runs the same script with an extra `kill-at` line, so a failure is saved as an
+//! ordinary plan. Up to the crash, the run is identical to the run without a crash. Data loss is
+//! detected by the script's checkers, and by a comparison with that crash-free run. Replaying a
+//! plan does not repeat the comparison. To reproduce its findings, enumerate the single crash
+//! point.
 #![allow(clippy::disallowed_types, reason = "points per second are of real time")]
 
 mod scripts;
@@ -35,16 +36,17 @@ use crate::cases::own_case;
 pub struct Options {
     /// A scenario's name or file.
     pub scenario: String,
-    /// The seed.
+    /// The seed of all runs.
     pub seed: u64,
-    /// The members or applications to crash. A member brings the applications on its host. If it
-    /// is empty, all crash in turn.
+    /// The members or applications to crash. Naming a member also selects the applications on its
+    /// host. An empty list selects all.
     pub members: Vec<String>,
-    /// How a member crashes.
+    /// The kinds of crash to try.
     pub ending: Vec<CrashKind>,
-    /// At which of its disk operations it does so.
+    /// The disk operations at which a member crashes.
     pub at: Operations,
-    /// No run starts after this time. The renames, removals and syncs of scripts are tried first.
+    /// No run starts after this time. The operations at which the user's scripts rename, remove or
+    /// sync a file are tried first.
     pub budget: Option<Duration>,
     /// How long a member stays down.
     pub restart: Duration,
@@ -65,12 +67,12 @@ impl Options {
     }
 }
 
-/// Some of a member's disk operations, which are counted from 1.
+/// A selection of a member's disk operations, which are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operations {
-    /// The first, and every nth after it.
+    /// The first operation, and every nth after it.
     Every(NonZeroU32),
-    /// The one with this number.
+    /// Only the operation with this number.
     Only(u32),
 }
 
@@ -81,7 +83,7 @@ pub struct Enumerated {
     pub runs: Vec<RunSummary>,
     /// How many crash points were selected.
     pub points: usize,
-    /// How many had no effect, because the script had healed all faults by then.
+    /// How many crash points had no effect, because the scenario had already healed all faults.
     pub healed: usize,
     /// The real time that the runs took.
     pub took: Duration,
@@ -100,7 +102,8 @@ pub enum CrashKind {
     Power,
     /// The host loses power halfway through the operation.
     Torn,
-    /// Only for applications: like `power`, but all names survive, and no unsynced data.
+    /// Like `Power`, but all file names survive, and all unsynced data is lost. It applies only to
+    /// applications.
     Names,
 }
 
@@ -109,7 +112,7 @@ impl CrashKind {
     pub const ALL: [CrashKind; 4] =
         [CrashKind::Kill, CrashKind::Power, CrashKind::Torn, CrashKind::Names];
 
-    /// Its name on the command line.
+    /// The kind's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             CrashKind::Kill => "kill",
@@ -221,7 +224,8 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         done.runs.push_mut(summary).verdict
     });
     done.took = began.elapsed();
-    // What is demanded, is demanded of the scenario and not of each point.
+    // The demand to test something applies to the scenario as a whole. So all runs get the
+    // scenario's name while the gate sees them, and their own names back afterwards.
     let rename = |run: &mut RunSummary| std::mem::replace(&mut run.scenario, name.clone());
     let own_names = Vec::from_iter(done.runs.iter_mut().map(rename));
     let worst = campaign.gate.judge(&mut done.runs, &choice);
@@ -235,8 +239,9 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     Ok(Enumerated { conclusion: campaign.finish(code), ..done })
 }
 
-/// Saves a failed run. Its plan replays it, unless only the comparison with the crash-free run has
-/// found something.
+/// Saves a failed run, and sets its command to a replay of the saved plan. The command stays an
+/// enumeration if only the comparison with the crash-free run found something, because a replay
+/// does not repeat that comparison.
 fn save(
     context: &Context,
     directory: &OutputDirectory,
@@ -251,7 +256,7 @@ fn save(
     directory.note(directory.keep(&name, record, summary));
 }
 
-/// The enumerated crash point. The scenario's own ones come after it.
+/// The crash point that the enumeration has added. It comes before any of the scenario's own.
 fn crash_point(record: &RunRecord) -> Option<&LastingFault> {
     record.history.facts().faults.of_kind(FaultKind::CrashPoint).next()
 }
@@ -268,7 +273,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     }
     let until = crash_point(record).map_or(Time::NEVER, |point| point.to);
     let found = reference.compare(record, until);
-    // The comparison is a check, also of a script that has none.
+    // The comparison counts as a check, even if the script has no `check` line.
     record.is_vacuous = false;
     record.findings.extend(found);
     detsim_record::diagnosis::rank(record);
@@ -293,8 +298,9 @@ fn uninterrupted(
     Ok(record)
 }
 
-/// Adds a `heal` before the closing `converge` of a scenario whose run had no fault. It has no use
-/// for one by itself, but a crash point must be disarmed before recovery can be checked.
+/// Adds a `heal` before the final `converge` of a scenario that injects no fault. Such a scenario
+/// needs no `heal` itself, but the added crash point must be disarmed before recovery can be
+/// checked.
 fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
     let heal = Some(Statement::Do(Action::Heal(None)));
     let facts = whole.history.facts();
@@ -332,7 +338,7 @@ fn operations(
     }
     let counted = names.into_iter().zip(counts);
     let is_named = |name: &str| options.members.iter().any(|it| it == name);
-    // The number of `--at` is that of one process's operation.
+    // `--at N` means one operation of one process, so it does not select a member's applications.
     let is_brought = |app: &String| {
         matches!(options.at, Operations::Every(_))
             && scenario.script.statements().any(|(_, it)| {
@@ -353,8 +359,9 @@ fn points<'a>(
 ) -> Vec<Point<'a>> {
     let mut points = Vec::new();
     for (member, count) in operations {
-        // A script renames a file once, so a random loss would often miss that. A server does it
-        // again and again.
+        // A script renames a file only once, so a random loss of unsynced data would often miss the
+        // worst case, which `Names` forces. A server repeats its operations, and does not need
+        // that.
         let mut statements = scenario.script.statements();
         let is_app =
             statements.any(|it| matches!(it.1, Statement::App { name, .. } if name == member));

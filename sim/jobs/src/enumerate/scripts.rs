@@ -1,16 +1,18 @@
-//! Tells which command of a script makes each disk operation, and which to interrupt first.
+//! Maps each disk operation of a user's shell script to the command that made it, and decides which
+//! operations to interrupt first.
 
 use std::collections::BTreeMap;
 
 use detsim_record::{DiskOperation, RunRecord};
 
-/// The operations of the uninterrupted run, by their sidecar and their number.
+/// The disk operations of scripts in the crash-free run, by the script's host and the operation's
+/// number.
 pub struct ScriptOperations<'a>(BTreeMap<(&'a str, u64), Made<'a>>);
 
 struct Made<'a> {
     command: &'a str,
     kind: DiskOperation,
-    /// How many more of its kind the command makes.
+    /// How many more operations of this kind the command makes after this one.
     later: usize,
 }
 
@@ -30,7 +32,8 @@ impl<'a> ScriptOperations<'a> {
         ScriptOperations(all)
     }
 
-    /// The lower, the sooner. Commands take turns, so that one `rm -r` does not use up a budget.
+    /// The sort key of a crash point: lower keys are tried first. Writes come last. The commands
+    /// take turns, so that the many operations of one `rm -r` do not use up the time budget.
     pub fn rank(&self, host: &str, number: u32) -> (bool, usize, DiskOperation) {
         let made = self.0.get(&(host, number.into()));
         let (later, kind) =
@@ -38,7 +41,7 @@ impl<'a> ScriptOperations<'a> {
         (kind == DiskOperation::Write, later, kind)
     }
 
-    /// An operation in words, if a script makes it.
+    /// Describes an operation, such as "a rename of `mv a b`". `None` if no script made it.
     pub fn describe(&self, host: &str, number: u32) -> Option<String> {
         let Made { command, kind, .. } = self.0.get(&(host, number.into()))?;
         Some(format!("a {} of `{command}`", format!("{kind:?}").to_lowercase()))

@@ -1,7 +1,8 @@
-//! The archive of nightly runs. Each night's figures and failures are one JSON file in `nights/`.
-//! The results of single runs are in an embedded database, which only `detsim replay` reads.
+//! The archive of nightly runs. The figures and failures of each nightly run are one JSON file in
+//! `nights/`. The results of single seeds are in an embedded database, which only `detsim replay`
+//! reads.
 //!
-//! A database that cannot be opened is moved aside and replaced. If a night cannot be read, the
+//! A damaged database is moved aside and replaced. If one of the JSON files cannot be read, the
 //! archive is refused and left unchanged.
 
 use std::collections::BTreeSet;
@@ -24,27 +25,28 @@ const SEEDS: &str = "seeds";
 /// The database's cache. Runs are seldom read, and sled's default would keep a gigabyte of them.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// A night's file. The `night.json` of its report has this form too.
+/// The content of a file in `nights/`. The `night.json` in a report directory has this form too.
 #[derive(Serialize, Deserialize)]
 struct Stored<N> {
     night: N,
 }
 
-/// A value of the database.
+/// The result of one seed, as the database stores it.
 #[derive(Serialize, Deserialize)]
 struct StoredRun {
-    /// The seed does not tell the night, because a plan runs with its own seed in each. Older
-    /// archives lack this.
+    /// The number of the nightly run. The seed does not imply it, because a plan runs with its own
+    /// seed every time. Older archives lack this field.
     night: Option<u64>,
     #[serde(flatten)]
     run: SeedResult,
 }
 
-/// The archive, locked. Numeric keys are big-endian, so that they iterate in numeric order.
+/// An open, locked archive. The database's keys begin with the seed in big-endian order, so that
+/// they iterate in numeric order.
 pub struct Archive {
     directory: PathBuf,
     database: Db,
-    /// All nights, oldest first.
+    /// All nightly runs, oldest first.
     pub nights: Vec<Night>,
     /// A remark for the report, if a damaged database was replaced.
     pub repair: Option<String>,
@@ -79,11 +81,11 @@ impl Archive {
         Ok(Archive { directory: directory.to_owned(), database, nights, repair, _lock: lock })
     }
 
-    /// Reads all nights, oldest first. It takes no lock, so many shards can read at once.
+    /// Reads all nightly runs, oldest first. It takes no lock, so many shards can read at once.
     ///
     /// # Errors
     ///
-    /// If the directory is not an archive of this format, or a night cannot be read.
+    /// If the directory is not an archive of this format, or one of its JSON files cannot be read.
     pub fn read(directory: &Path) -> Result<Vec<Night>, Usage> {
         let fail = failure_in(directory);
         require_archive(directory).map_err(fail)?;
@@ -109,8 +111,8 @@ impl Archive {
         )))
     }
 
-    /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of nights
-    /// before `oldest`, if that is given.
+    /// Stores a nightly run. `runs` must call its argument with the result of each seed. If
+    /// `oldest` is given, the results of all nightly runs before that one are removed.
     ///
     /// # Errors
     ///
@@ -139,7 +141,7 @@ impl Archive {
     fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
         let (seed, scenario) = run.summary.key();
         let key = key(seed, scenario);
-        // These would be most of the archive, and only the night's report needs them.
+        // These fields would fill most of the archive, and only tonight's report needs them.
         let (requests, obligations) = Default::default();
         let mut kept = SeedResult { requests, obligations, ..run };
         if !kept.summary.has_failed() {
@@ -163,12 +165,13 @@ impl Archive {
     }
 }
 
-/// The zeros keep the layout of version 0.2.0, which numbered variations of a seed there.
+/// The database key of a run. The eight zero bytes keep the layout of version 0.2.0, which stored
+/// the number of a seed's variation there.
 fn key(seed: u64, scenario: &str) -> Vec<u8> {
     [&seed.to_be_bytes()[..], &[0; 8], scenario.as_bytes()].concat()
 }
 
-/// The latest run of a scenario with a seed in the archive in `directory`, and its night.
+/// Finds the latest archived run of a scenario with a seed, and the nightly run that it belongs to.
 ///
 /// # Errors
 ///
@@ -226,8 +229,8 @@ fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
 
 /// Fails unless the directory is missing, empty, or an archive of the current format.
 fn require_archive(directory: &Path) -> io::Result<()> {
-    // A name such as `db` or `nights` does not make a directory ours, so the database's settings
-    // must.
+    // A user's directory may also contain `db` or `nights`. Only sled's settings file identifies an
+    // archive reliably.
     let is_archive =
         fs::read(directory.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
     let is_harmless = |name: &str| {
@@ -271,7 +274,8 @@ fn night_numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     Ok(names_in(&directory.join(NIGHTS))?.iter().filter_map(number).collect())
 }
 
-/// Parses the file of the night with this number. An error says what is wrong with the file.
+/// Parses the file of the nightly run with this number. An error is the rest of a sentence that
+/// begins with the file's name.
 fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
     match serde_json::from_slice::<Stored<Night>>(json) {
         Ok(Stored { night }) if night.number == number => Ok(night),
@@ -297,7 +301,7 @@ fn open_database(directory: &Path) -> io::Result<Db> {
         database.open_tree(SEEDS).map_err(|_| damaged())?;
         Ok(database)
     };
-    // The library asserts what it reads.
+    // sled panics on some damaged files instead of returning an error.
     std::panic::catch_unwind(open).unwrap_or_else(|_| Err(damaged()))
 }
 

@@ -1,4 +1,4 @@
-//! A nightly run sweeps fresh seeds and compares the results with all earlier nights.
+//! A nightly run sweeps new seeds, and compares the results with those of all earlier nightly runs.
 //!
 //! It has two phases. The first runs new seeds, measures performance and retries earlier failures.
 //! The second totals the results, decides the verdict and archives them. On several machines, each
@@ -31,51 +31,53 @@ use crate::sweep::{self, Suite, SweepRecorder};
 
 pub(crate) use self::archive::find_run;
 
-/// A planted defect that a working harness finds at once.
+/// The scenario of a planted bug that a working harness finds within a few seeds.
 const DEFECT: &str = "planted/read-local";
 const SELF_TEST_SEEDS: u64 = 20;
-/// The file in which a shard leaves its `Shard`.
+/// The file in which a shard saves its [`Shard`].
 const SHARD: &str = "night-shard.json";
-/// The report of the night's runs.
+/// The HTML report that lists all runs.
 const RUNS: &str = "runs.html";
-/// A night's own files, beside those of its sweep.
+/// The files that a nightly run writes in addition to those of its sweep.
 pub(crate) const OWN_FILES: [&str; 5] = [SHARD, RUNS, "night.json", "night.xml", "night.md"];
 
-/// Of 10,000 simulated runs, so many are repeated to check their determinism.
+/// How many of 10,000 simulated runs are repeated to check their determinism.
 const REPEATED_PER_10K: u32 = 100;
 
-/// What a night runs.
+/// The options of a nightly run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Its sweep. Without seeds, that takes those which no earlier night has had.
+    /// The sweep to run. If it names no seeds, it begins with the first seed that no earlier
+    /// nightly run has used.
     pub sweep: sweep::Options,
-    /// The greatest number of such seeds, in all shards together.
+    /// The most new seeds to run, in all shards together.
     pub count: Option<NonZeroU64>,
-    /// Where the nights are kept.
+    /// Where the results of nightly runs are kept.
     pub archive: ArchiveOptions,
     /// Whether the bundle of a failure also has its servers, applications, libraries and files.
     pub with_files: bool,
 }
 
-/// Where the nights are kept.
+/// Where the results of nightly runs are kept, and for how long.
 #[derive(Clone, Debug)]
 pub struct ArchiveOptions {
     /// The archive, which is created if it is missing.
     pub directory: PathBuf,
-    /// For how many nights the results of single runs are kept. `None` means for all.
+    /// For how many nightly runs the results of single seeds are kept. `None` keeps all.
     pub keep_runs: Option<NonZeroUsize>,
 }
 
-/// The result of a night, or of one of its shards.
+/// The result of a nightly run, or of one of its shards.
 pub struct Nights {
-    /// All nights, oldest first. The last is tonight.
+    /// All nightly runs, oldest first. The last is the current one.
     pub nights: Vec<Night>,
-    /// The shard, such as `3/8`, if tonight has only the runs of that one.
+    /// The shard, such as `3/8`, if the current nightly run has only the results of that shard.
     pub shard: Option<String>,
     /// The exit code and the directory.
     pub conclusion: Conclusion,
-    /// The file of muted failures, and what is wrong with it.
+    /// The path of the file of muted failures.
     file: String,
+    /// The problems with that file.
     warnings: Vec<String>,
     code: Option<CodeCoverage>,
 }
@@ -93,23 +95,23 @@ impl Nights {
     }
 }
 
-/// What a shard leaves for `detsim merge`, beside its sweep.
+/// What a shard saves for `detsim merge`, in addition to its sweep.
 #[derive(Serialize, Deserialize)]
 struct Shard {
-    /// The night without the sweep's runs.
+    /// The nightly run without the results of the sweep.
     night: Night,
-    /// The directory that its commands name.
+    /// The shard's output directory, as its replay commands spell it. The merge replaces that path.
     directory: String,
 }
 
-/// Runs a night, or one shard of it, and writes the reports.
+/// Does a nightly run, or one shard of it, and writes the reports.
 ///
 /// # Errors
 ///
 /// If the scenarios, the muted failures or the archive cannot be read, or the directory is not
 /// empty.
 pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
-    // The commands in a night's report are for other machines, where detsim has another path.
+    // The commands in the report will be run on other machines, where detsim has another path.
     let program = context.program.rsplit('/').next().unwrap_or_default().to_owned();
     let context = &Context { program, ..context.clone() };
     let suite = Suite::new(context, &options.sweep)?;
@@ -118,7 +120,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let archive = shard.is_none().then(|| Archive::open(location, context.monitor)).transpose()?;
     let mut earlier =
         archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
-    // An interrupted night is in the archive, and is replaced if its command goes on.
+    // An interrupted nightly run is already in the archive. Resuming it replaces that entry.
     let resumes = context.out.as_ref().is_some_and(|out| out.join(Campaign::UNFINISHED).exists());
     earlier.pop_if(|last| resumes && shard.is_none() && last.is_interrupted());
     let mut night = next_night(&earlier);
@@ -159,16 +161,17 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     Ok(end.conclude(earlier, night, recorder))
 }
 
-/// Whether a directory holds a shard of a night.
+/// Whether a directory holds a shard of a nightly run.
 pub(crate) fn is_shard(directory: &Path) -> bool {
     directory.join(SHARD).is_file()
 }
 
-/// Archives and reports the night whose shards are in `directories`, and whose runs `recorder` has.
+/// Archives and reports the nightly run whose shards are in `directories`. `recorder` already has
+/// their merged runs.
 ///
 /// # Errors
 ///
-/// If the shards are of different nights, or not of the one that the archive expects.
+/// If the shards belong to different nightly runs, or not to the one that the archive expects next.
 pub(crate) fn merge(
     context: &Context,
     directories: &[PathBuf],
@@ -179,7 +182,8 @@ pub(crate) fn merge(
     let mut night = join(directories, &recorder.directory)?;
     let archive = Archive::open(&options.directory, context.monitor)?;
     let mut earlier = archive.nights.clone();
-    // A night may be merged again, with a shard that came late. It loses no failure by that.
+    // The user may merge the same nightly run again, to add a shard that finished late. The
+    // failures of the first merge are kept, but their files are in another directory.
     if let Some(before) =
         earlier.pop_if(|last| (last.number, last.first_seed) == (night.number, night.first_seed))
     {
@@ -204,7 +208,8 @@ pub(crate) fn merge(
     Ok(end.conclude(earlier, night, recorder))
 }
 
-/// One night from what its shards left. Their files have been copied `into` a directory.
+/// Joins the parts of a nightly run that its shards have saved. The shards' files have already been
+/// copied to the directory `into`.
 fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage> {
     let mut joined: Option<Night> = None;
     let mut gaps = Vec::new();
@@ -241,7 +246,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
     Ok(Night { gaps, ..night })
 }
 
-/// The night after `earlier`, before any run.
+/// Creates the empty nightly run that follows those in `earlier`.
 fn next_night(earlier: &[Night]) -> Night {
     let first_seed = earlier.iter().map(|night| night.next_seed).fold(1, u64::max);
     Night {
@@ -255,13 +260,13 @@ fn next_night(earlier: &[Night]) -> Night {
     }
 }
 
-/// What git prints, if it succeeds.
+/// Runs git, and returns its output if it succeeds.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Self-test: whether the harness finds a planted defect, in builds that have them.
+/// Checks that the harness finds a planted bug. Only builds with the feature `planted` can do this.
 fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
         let scenario = Library::embedded(context.registry).one(DEFECT)?;
@@ -278,8 +283,8 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
     Ok(())
 }
 
-/// Writes a bundle for each kind of failure, beside the report that shows it. Another machine
-/// cannot get a server that the user has built, so the bundle carries that one.
+/// Writes a bundle for each kind of failure, beside its HTML report. If the user has built the
+/// server, the bundle contains it, because another machine could not download it.
 fn save_bundles(
     context: &Context,
     suite: &Suite,
@@ -306,18 +311,18 @@ fn save_bundles(
     }
 }
 
-/// The second half of a night.
+/// The second phase of a nightly run, which totals, archives and reports the results.
 struct End<'a> {
     context: &'a Context,
     options: &'a ArchiveOptions,
     campaign: &'a Campaign,
-    /// `None` for a shard, which changes no archive.
+    /// `None` for a shard, which must not change the archive.
     archive: Option<Archive>,
     shard: Option<String>,
 }
 
 impl End<'_> {
-    /// Completes, archives and reports the night.
+    /// Adds the results to `night`, archives it after the earlier `nights`, and writes the reports.
     fn conclude(
         self,
         mut nights: Vec<Night>,
@@ -325,7 +330,8 @@ impl End<'_> {
         mut recorder: SweepRecorder,
     ) -> Nights {
         let known = &self.context.criteria.known;
-        // A night mutes an untested scenario as it does any failure.
+        // An untested scenario always becomes a failure here. The user can mute it like any other
+        // failure, so no advice on `--accept` is added.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
@@ -354,7 +360,7 @@ impl End<'_> {
             recorder.directory.note(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
         let done = Nights {
-            // A shard has seen too few runs to tell what is stale.
+            // A shard has seen too few runs to know which muted failures are obsolete.
             warnings: if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) },
             nights,
             shard: self.shard,

@@ -1,6 +1,6 @@
-//! Keeps the history of performance. Each night measures every measured scenario with the same
-//! seeds, so that a simulation gives the same figures until something changes. It compares them
-//! with those of an earlier night, its baseline, as `detsim bench --baseline` does.
+//! Tracks performance across nightly runs. Each nightly run measures every measured scenario with
+//! the same seeds, so a simulation gives the same figures until something changes. The figures are
+//! compared with those of an earlier nightly run, the baseline, as `detsim bench --baseline` does.
 
 use std::collections::BTreeSet;
 
@@ -22,20 +22,21 @@ use super::tally;
 use crate::bench::variant;
 use crate::sweep::{Suite, SweepRecorder};
 
-/// The number of samples of each figure, with which a rank test can show a difference.
+/// The number of samples of each figure. It is enough for a rank test to show a difference.
 const SEEDS: u64 = 10;
-/// By this share, a median may be worse than the baseline's. It is the default of `detsim bench`.
+/// The fraction by which a median may be worse than the baseline's. `detsim bench` has the same
+/// default.
 const TOLERANCE: f64 = 0.05;
 /// The first words of the statements that configure members.
 const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
 
-/// Adds the figures of the measured scenarios to the night, and the failures of their runs.
+/// Measures each scenario that asks for it, and adds the figures and any failed runs to `night`.
 pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night: &mut Night) {
     for scenario in &suite.scenarios {
         if scenario.is_profile() || !Options::of(&scenario.script, 0).is_measured() {
             continue;
         }
-        // The figures are then the same that `detsim bench` prints.
+        // Apply the same defaults as `detsim bench`, so that the two give the same figures.
         let choice = suite.choice.of(&scenario.name);
         let benchmark = variant::of(scenario, "");
         let Ok(scenario) = &benchmark.and_then(|it| variant::with_usual_disk(&it, choice)) else {
@@ -62,7 +63,8 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
     }
 }
 
-/// The figures of each seed that has any, and the first run that has failed.
+/// Runs a scenario with each seed. Returns the figures of the runs that have any, and the first
+/// failed run.
 fn sample(
     context: &Context,
     choice: &Choice,
@@ -85,7 +87,8 @@ fn sample(
     (figures, failed.into_iter().flatten().next())
 }
 
-/// The servers with the beginnings of their checksums. The simulated one is a part of detsim.
+/// Names the servers, each with the beginning of its checksum. The loop world's server is part of
+/// detsim, so it is named by detsim's digest.
 fn binaries(choice: &Choice) -> String {
     let servers = choice.servers().iter();
     let names =
@@ -94,14 +97,16 @@ fn binaries(choice: &Choice) -> String {
     and(names.chain(own).collect())
 }
 
-/// Compares tonight's figures with their baselines, and adds a failure for each regression. Its
-/// baseline is saved with the report, for the command that shows it.
+/// Compares the current figures with their baselines, and adds a failure for each regression. The
+/// baseline of a regression is saved with the report, because the command that reproduces the
+/// regression needs it.
 pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
     for (test, mut now) in night.measured.clone() {
         let name = failure_name(REGRESSION, &test);
         let since = since_baseline(earlier, night, &test);
         let changes = match since.first() {
-            // Real processes are faster on some nights than on others, without any change.
+            // The speed of real processes varies from day to day, so their figures are compared
+            // only if the binary or the script has changed.
             Some((_, then)) if now.simulation.is_some() || !differences(then, &now).is_empty() => {
                 compare(&subject(then), &subject(&now))
             }
@@ -111,7 +116,8 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         let is_gain = |change: &Change| {
             change.is_worse() == Some(false) && (change.ratio() - 1.0).abs() > TOLERANCE
         };
-        // After a gain, tonight is the baseline, so that the loss of that gain shows too.
+        // Keep the old baseline unless the figures have improved. An improvement becomes the new
+        // baseline, so that losing it again counts as a regression.
         if let Some((baseline, _)) = since.first()
             && (!worse.is_empty() || !changes.iter().any(is_gain))
         {
@@ -139,7 +145,8 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
     }
 }
 
-/// The earlier measurements of a test, from tonight's baseline on. None if it has no baseline.
+/// The earlier measurements of a test, beginning with its baseline. The list is empty if the test
+/// has no baseline.
 fn since_baseline<'a>(
     earlier: &'a [Night],
     night: &Night,
@@ -152,7 +159,8 @@ fn since_baseline<'a>(
     let Some((last, before)) = all.last().filter(|(_, it)| it.simulation == simulation) else {
         return Vec::new();
     };
-    // Whoever mutes a regression accepts the figures that its report has shown.
+    // A user who mutes a regression accepts the figures of the report that showed it, so those
+    // become the baseline.
     let name = failure_name(REGRESSION, test);
     let mut baseline = before.baseline;
     if last.failures.contains_key(&name) {
@@ -163,7 +171,8 @@ fn since_baseline<'a>(
     all
 }
 
-/// The failure for figures that are `worse` tonight than in the first of the nights `since`.
+/// Creates the failure for the figures that are `worse` than their baseline. `since` has the
+/// earlier measurements, of which the first is the baseline.
 fn regression(
     test: &str,
     since: &[(&Night, &Measured)],
@@ -194,7 +203,7 @@ fn regression(
     failure
 }
 
-/// Each setting of a line, such as `iops=500`, and the rest of the line as a whole.
+/// Splits a line into its settings, such as `iops=500`, and one more item with all other words.
 fn parts(line: &str) -> Vec<String> {
     let (settings, rest): (Vec<_>, Vec<_>) =
         line.split_whitespace().partition(|word| word.contains('='));
@@ -205,7 +214,8 @@ fn parts(line: &str) -> Vec<String> {
         .collect()
 }
 
-/// What differs between two measurements, as clauses.
+/// Describes how the binary, the configuration and the scenario changed between two measurements,
+/// with one clause for each.
 fn differences(then: &Measured, now: &Measured) -> Vec<String> {
     let mut clauses = Vec::new();
     if then.binary != now.binary {

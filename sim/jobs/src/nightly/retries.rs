@@ -1,4 +1,5 @@
-//! Retries the failures of earlier nights, so that a night is green only if they do not recur.
+//! Retries the failures of earlier nightly runs, so that a nightly run passes only if they do not
+//! recur.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,16 +14,18 @@ use detsim_results::nights::{
 use super::tally;
 use crate::sweep::{self, Suite, SweepRecorder};
 
-/// A failure is retried with its own seed and so many others. If it has one chance in eight with
-/// each, all of them pass in one night of 25.
+/// A failure is retried with its own seed and this many others. A failure that appears with one
+/// seed in eight is then missed in one of 25 nightly runs.
 const SEEDS: u64 = 24;
-/// The same for real processes, whose runs can take minutes.
+/// The number of other seeds in worlds that run in real time, where a run can take minutes.
 const REAL_TIME_SEEDS: u64 = 3;
-/// If a shrunk scenario has failed with so many of eight seeds, passing all retries shows a fix.
+/// If a shrunk scenario has failed with at least this many of eight seeds, then passing all retries
+/// proves that the bug is fixed.
 const RELIABLE: u64 = 2;
 
-/// Retries each failure that is not resolved and has not occurred tonight, and adds it to the night
-/// if it recurs.
+/// Retries each earlier failure that is not resolved and has not occurred in the current sweep. A
+/// failure that recurs is added to `night`. If it would very likely have recurred but did not, it
+/// is marked as refuted.
 pub fn retry(
     context: &Context,
     suite: &Suite,
@@ -32,7 +35,7 @@ pub fn retry(
 ) {
     let tonight = tally::failures(recorder);
     for known in failure_histories(earlier) {
-        // Each night measures again, so a regression needs no retry.
+        // Every nightly run measures performance again, so a regression needs no retry.
         let is_decided = tonight.contains_key(known.name) || known.name.starts_with(REGRESSION);
         if is_decided || known.state == FailureStatus::Resolved {
             continue;
@@ -77,13 +80,14 @@ pub fn retry(
     }
 }
 
-/// Whether a scenario of the user's always runs with the seed that it names.
+/// Whether this is a user's scenario with a `seed` line, which always runs with that seed.
 fn has_one_seed(scenario: &Loaded) -> bool {
     !matches!(scenario.form, Form::Drawn) && planned_seed(&scenario.script).is_some()
 }
 
-/// The scripts that have shown a failure, of which the last gets further seeds. `None` if there is
-/// nothing to retry, and none if this build cannot read them.
+/// The scripts with which a failure is retried. The last one is also run with further seeds.
+/// Returns `None` if there is nothing to retry, and an empty list if this build cannot parse the
+/// saved plan.
 fn scripts(
     context: &Context,
     suite: &Suite,
@@ -106,15 +110,17 @@ fn scripts(
     } else {
         scenario.clone()
     }];
-    // The fix may be in the user's files, of which the shrunk scenario is an old copy. And an
-    // expectation is right only in the script for which it was written.
+    // The saved scenario is a shrunk copy of the user's file. It is retried only if that file is
+    // unchanged, because the change may be the fix. It is not retried for a failed expectation,
+    // which is valid only in the script for which it was written.
     if failure.source == recorder.head.digest(&scenario.name) && failure.verdict > Verdict::Unmet {
         scripts.extend(plan.map(|script| scenario.drawn(script)));
     }
     Some(scripts)
 }
 
-/// Does the runs until one has the known failure. Returns those that have failed, in their order.
+/// Does the runs until one shows the known failure. Returns the runs that failed, in their original
+/// order.
 fn failing<'a>(
     context: &Context,
     suite: &Suite,
@@ -138,19 +144,20 @@ fn failing<'a>(
     context.workers().begin(goal).map(left, work, Option::is_some).into_iter().flatten().collect()
 }
 
-/// Whether a retry has shown the known failure. One wrong state breaks different rules of safety
-/// with different seeds.
+/// Whether a retry has shown the known failure. Any safety violation counts as the same as another,
+/// because one wrong state violates different safety rules with different seeds.
 fn is_same(known_name: &str, known: &Failure, name: &str, verdict: Verdict) -> bool {
     name == known_name || known.verdict == Verdict::Safety && verdict == Verdict::Safety
 }
 
-/// Whether a verdict is wrong with any script. An expectation of a shrunk scenario may fail with a
-/// seed for which it was not written.
+/// Whether a verdict shows a bug in the server, whatever the script. A failed expectation does not:
+/// a shrunk scenario's expectation may be wrong for another seed.
 fn is_of_server(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Liveness | Verdict::Crash | Verdict::Safety)
 }
 
-/// A known failure with the run that has shown it again. It keeps the means to retry it.
+/// Combines a known failure with the run that has shown it again. The known seed and plan are kept,
+/// so that later nightly runs can retry it in the same way.
 fn recurred(known: &Failure, again: Failure) -> Failure {
     let Failure { seed, needs, plan, source, failing_seeds, .. } = known.clone();
     let expectations =

@@ -14,7 +14,7 @@ use detsim_results::tally::Tally;
 
 use crate::sweep::{self, SweepRecorder};
 
-/// A night is red if more than one in so many runs of a test are undecided.
+/// A nightly run fails if more than one in this many runs of a test are undecided.
 const UNDECIDED_ONE_IN: u64 = 50;
 
 /// Adds the figures, the coverage and the failures of the runs.
@@ -40,7 +40,8 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         } else {
             format!(" in {runs} of its runs")
         };
-        // Nobody can fix a single generated scenario.
+        // The user cannot fix a generated scenario, so its skips are a limit of the run and not a
+        // remark.
         let is_limit = test == recorder.head.test(sweep::NAME) && night.runs_of(&test) > 0;
         let list = if is_limit { &mut night.limits } else { &mut night.remarks };
         list.push(format!("{test} was skipped{often}: {why}"));
@@ -69,7 +70,8 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         ),
     };
     for (name, failure) in failures(recorder) {
-        // Like a skipped run, a rare undecided one shows no fault, and leaves its scenario tested.
+        // A rare undecided run is only a remark: it shows no bug, and the other runs have tested
+        // the scenario.
         let is_rare = failure.runs * UNDECIDED_ONE_IN <= night.runs_of(&failure.test);
         if is_rare && name == failure_name(Verdict::Undecided.name(), &failure.test) {
             let Failure { runs, explanation, command, .. } = failure;
@@ -83,8 +85,8 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     }
 }
 
-/// A remark if the night's servers are not those with which its tests last ran: that may be why a
-/// failure has come or gone.
+/// Returns a remark if the servers have changed since these tests last ran. That may explain why a
+/// failure has appeared or disappeared.
 pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
     let has_a_test = |other: &&Night| other.tests.keys().any(|test| night.tests.contains_key(test));
     let last = earlier.iter().rfind(has_a_test)?;
@@ -97,7 +99,8 @@ pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     failures_of(&recorder.results.runs, recorder)
 }
 
-/// Saves a failed run that is not one of the sweep's, and returns its failures by name.
+/// Saves a failed run that is not part of the sweep, such as a retry, and returns its failures by
+/// name.
 pub fn keep(
     context: &Context,
     recorder: &SweepRecorder,
@@ -129,7 +132,8 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
     failures
 }
 
-/// The failure of a group of runs, as one of them shows it.
+/// Describes the failure of a group of runs. One run serves as the example, preferably one that has
+/// an HTML report.
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let directory = &recorder.directory;
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);

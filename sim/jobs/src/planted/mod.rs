@@ -1,6 +1,6 @@
-//! Tests the harness on bugs that are deliberately switched on in detcd. Each bug
-//! has a scenario, whose header names the checker that must find it, and within how many seeds. As
-//! controls, the scenario must pass without the bug, and with the bug's trigger turned off.
+//! Tests the harness on planted bugs, which are deliberately switched on in detcd. Each bug has a
+//! scenario, whose header says which checker must find it, and within how many seeds. As controls,
+//! the scenario must pass without the bug, and also with the bug but without its trigger.
 //!
 //! Turning the trigger off removes the nemeses, and replaces every line that has a `quiet:` comment
 //! with the rest of that comment.
@@ -30,29 +30,30 @@ pub use self::sweep::sweep;
 /// The minimum number of seeds that must pass with the trigger off.
 const QUIET_SEEDS: u64 = 5;
 
-/// How a defect relates to the historical bug. Bugs that are impossible here have no scenario.
+/// The values of `Mechanism:`, which say how a planted bug relates to the historical bug of etcd
+/// that it imitates.
 const MARKS: [&str; 2] = ["same", "analogue"];
 
-/// The claims in a header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and `Within: 20
-/// seeds.` With two defects, `Seen by: a and b.` requires that neither masks the other.
+/// The claims in a scenario's header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and
+/// `Within: 20 seeds.` For two bugs, `Seen by: a and b.` requires that neither bug masks the other.
 struct Claim {
     mark: &'static str,
-    /// For each defect, the checkers or rules that may detect it.
+    /// For each bug, the checkers or rules that may detect it.
     seen_by: Vec<Vec<String>>,
     seeds: u64,
 }
 
-/// How the search for one defect ended.
+/// The result of the search for one planted bug.
 struct Search {
     found: Option<RunRecord>,
     seeds: u64,
     cpu: Duration,
 }
 
-/// The command that builds with planted defects and searches for all of them.
+/// The command that builds detsim with planted bugs, and searches for all of them.
 pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -- planted";
 
-/// Fails in a build without planted defects.
+/// Fails in a build without planted bugs.
 fn require_defects() -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
         Ok(())
@@ -61,8 +62,8 @@ fn require_defects() -> Result<(), Usage> {
     }
 }
 
-/// Searches for every defect. Returns whether all are found, also when something unrelated is
-/// added to their records, and all control runs pass.
+/// Searches for every planted bug. Returns true if every bug is found, stays found when unrelated
+/// events are added to its record, and all control runs pass.
 pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
     let scenarios = chosen(context, selected)?;
     let mut found = 0;
@@ -101,8 +102,8 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
     Ok(found == scenarios.len() && silent == scenarios.len() && hidden == 0)
 }
 
-/// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.
-/// The shrunk scenario must pass without the defect. Returns whether all do.
+/// Finds every planted bug, shrinks its failing run within the time `each`, and reports the size
+/// and the time. Returns whether every shrunk scenario passes without its bug.
 pub fn shrink(
     context: &Context,
     selected: &[String],
@@ -145,8 +146,8 @@ pub fn shrink(
     Ok(strays == 0)
 }
 
-/// Reports the signatures of each defect's first `seeds` failing runs, or of those within the
-/// budget. Ideally a defect has one signature, and few defects share it.
+/// Reports the signatures of each planted bug's first `seeds` failing runs, or of as many as fit
+/// into the budget. Ideally each bug has one signature, and few bugs share a signature.
 pub fn signatures(
     context: &Context,
     selected: &[String],
@@ -192,14 +193,14 @@ fn median(measurements: &mut [u64]) -> u64 {
     measurements.get(measurements.len() / 2).copied().unwrap_or(0)
 }
 
-/// The scenarios that are named, or all that plant defects.
+/// The named scenarios, or the whole group `planted` if none is named.
 fn chosen(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> {
     require_defects()?;
     let all = ["planted".to_owned()];
     context.library().select(if selected.is_empty() { &all } else { selected })
 }
 
-/// The defects that a scenario plants.
+/// The value of a scenario's `option planted=`.
 fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
     let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
     planted.ok_or_else(|| Usage(format!("{} plants no bug: it lacks the line `option planted=NAME`", scenario.name)))
@@ -241,7 +242,7 @@ fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
     search
 }
 
-/// Whether the primary finding is from a claimed checker and every defect is detected in this run.
+/// Whether the primary finding is from a claimed checker, and this run detects every planted bug.
 /// Harness errors and undecided runs do not count.
 fn is_found(record: &RunRecord, claim: &Claim) -> bool {
     let is_seen = |finding: &Finding, by: &Vec<String>| {
@@ -258,7 +259,7 @@ fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
     runs.find(|record| record.verdict != Verdict::Passed)
 }
 
-/// The scenario with its defect but without the trigger.
+/// Returns the scenario with its bug, but without the faults that trigger the bug.
 fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
     let name = format!("{} without its trigger", scenario.name);
     let quiet = |line: &str| match line.split_once(" # quiet:") {
@@ -269,7 +270,7 @@ fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
     changed(scenario, name, quiet)
 }
 
-/// The scenario without its defect.
+/// Returns the scenario without its planted bug.
 fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
     let is_kept = |word: &&str| !word.starts_with("planted=");
     let whole = |line: &str| {

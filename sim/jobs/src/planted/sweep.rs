@@ -20,7 +20,7 @@ use detsim_record::{RunRecord, Verdict};
 
 use super::{defect_of, require_defects};
 
-/// The progress of the search for one defect.
+/// The progress of the search for one planted bug.
 struct Search {
     seeds: RangeInclusive<u64>,
     is_found: bool,
@@ -37,7 +37,7 @@ impl Search {
         if self.is_found { None } else { self.seeds.next() }
     }
 
-    /// Takes note of a run, and returns a row for the first that shows the defect.
+    /// Counts a run. If it is the first that shows the bug, returns a line for the user.
     fn observe(&mut self, defect: &str, record: &RunRecord, is_found: bool) -> Option<String> {
         self.runs += 1;
         self.cpu += Duration::from_nanos(record.cpu_ns);
@@ -58,8 +58,8 @@ impl Search {
     }
 }
 
-/// Sweeps with each defect (or those of the `selected` scenarios) within one total budget, and
-/// reports which were found.
+/// Sweeps with each planted bug, or with those of the `selected` scenarios, within one total time
+/// budget. Reports which bugs were found.
 pub fn sweep(
     context: &Context,
     selected: &[String],
@@ -90,7 +90,7 @@ pub fn sweep(
     Ok(())
 }
 
-/// The defects of the named scenarios, or all defects if none is named.
+/// The planted bugs of the named scenarios, or all planted bugs if no scenario is named.
 fn defects(context: &Context, selected: &[String]) -> Result<Vec<String>, Usage> {
     if selected.is_empty() {
         return Ok(Defect::ALL.iter().map(|defect| defect.name().to_owned()).collect());
@@ -98,7 +98,7 @@ fn defects(context: &Context, selected: &[String]) -> Result<Vec<String>, Usage>
     context.library().select(selected)?.iter().map(defect_of).collect()
 }
 
-/// Whether a seed's scenario passes without any defect. `known` has the earlier answers, by seed.
+/// Whether a seed's scenario passes without any planted bug. `known` caches the results by seed.
 fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> bool {
     if let Some(known) = lock(known).get(&seed) {
         return *known;
@@ -107,7 +107,7 @@ fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> b
     *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)
 }
 
-/// A run's generated scenario with a defect planted.
+/// Returns a generated scenario with a bug planted in it.
 fn with(defect: &str, scenario: &Loaded) -> Loaded {
     scenario.drawn(scenario.script.with_option("planted", Value::Text(defect.to_owned())))
 }

@@ -1,4 +1,5 @@
-//! What to change: by reading the configuration, and after a step's run has gone wrong.
+//! Works out what the user should change. Some advice comes from reading the configuration, and
+//! some from a step whose run went wrong.
 
 use std::time::Duration;
 
@@ -16,18 +17,18 @@ use super::observed::Observed;
 use super::settings;
 use super::steps::{Step, Subject, number};
 
-/// The title of the advice that keeps an emptied member from starting.
+/// The title of the advice that stops a member from starting after it has lost its data.
 pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";
 
-/// A certificate that expires within so many days gets a warning.
+/// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
 
 const STAGGER: &str = "With the initial corruption check, members that start together wait for each \
     other until their requests time out. Keep the check, and give each host another delay, for \
     example with `ExecStartPre=/bin/sleep 2`.";
 
-/// The flags that must be equal on all members, with their defaults. Otherwise the smallest value
-/// decides for all, or members disagree on whether an entry is valid.
+/// The flags that must be equal on all members, with their defaults. If they differ, the smallest
+/// value decides for the whole cluster, or members disagree on whether an entry is valid.
 const EQUAL: [(&str, u64); 7] = [
     ("election-timeout", 1_000),
     ("heartbeat-interval", 100),
@@ -38,7 +39,8 @@ const EQUAL: [(&str, u64); 7] = [
     ("experimental-max-learners", 1),
 ];
 
-/// A flag that should not have some values, the step that it harms, whether it fails that, and why.
+/// A dangerous setting: the flag, a test for its dangerous values, the step that it harms, whether
+/// it fails that step, and the reason.
 type Hazard = (&'static str, fn(&Member, &str) -> bool, Step, bool, &'static str);
 
 const HAZARDS: [Hazard; 8] = [
@@ -93,6 +95,7 @@ fn is_off(member: &Member, flag: &str) -> bool {
     member.get(flag).is_some_and(|value| value == "0" || value == "false")
 }
 
+/// A remedy that the operator applies by hand, because it changes no file.
 fn by_hand(title: &str) -> Remedy {
     Remedy::new(title, [])
 }
@@ -109,7 +112,8 @@ impl Subject<'_> {
             .filter(|probe| !probe.is_startup)
     }
 
-    /// What reading and arithmetic find for a step.
+    /// The concerns about a step that follow from the configuration alone, without running the
+    /// step.
     pub fn concerns(&self, step: Step) -> Vec<Concern> {
         let step_of = |topic| match topic {
             Topic::Clients => Step::AdvertisedUrls,
@@ -135,7 +139,7 @@ impl Subject<'_> {
         all
     }
 
-    /// The checks that only one step has.
+    /// The concerns that are specific to one step.
     fn own_concerns(&self, step: Step) -> Vec<Concern> {
         let mut all = Vec::new();
         match step {
@@ -190,7 +194,7 @@ impl Subject<'_> {
         all
     }
 
-    /// What etcd's upgrade guides require, and what no run on test data shows.
+    /// The requirements of etcd's upgrade guides that a run on test data cannot check.
     fn upgrade_duties(&self) -> Option<Concern> {
         let (old, new) = self.minors()?;
         if old.abs_diff(new) > 1 {
@@ -208,9 +212,11 @@ impl Subject<'_> {
         })
     }
 
-    /// With `Type=notify`, systemd restarts a member that is still reading its database.
+    /// Warns if systemd's start timeout is too short. With `Type=notify`, systemd would then kill a
+    /// member that is still reading its database.
     fn hasty_start(&self) -> Option<Concern> {
-        // etcd reads the file for its list of free pages, and again for its index.
+        // etcd reads the file twice: once to rebuild bbolt's free list, and once to build its key
+        // index.
         let takes = self.time_to_copy() * 2;
         let is_hasty = |member: &&Member| {
             let timeout = member.launcher.start_timeout.unwrap_or(Duration::from_secs(90));
@@ -228,7 +234,7 @@ impl Subject<'_> {
         Some(Concern::warning(why, Remedy::new("Set TimeoutStartSec to infinity.", edits)))
     }
 
-    /// What may fix a step whose run has failed, has had an election, or too long an outage.
+    /// Suggests a remedy for a step whose run failed, had an election, or had too long an outage.
     pub fn remedies(&self, step: Step, observed: &Observed) -> Vec<Concern> {
         let members = self.understood();
         let heartbeat_ms = self.conditions.heartbeat_ms();
@@ -287,7 +293,7 @@ impl Subject<'_> {
         vec![Concern::warning("", remedy)]
     }
 
-    /// What the run of a step that has passed tells an operator, in sentences.
+    /// Returns sentences on what an operator can learn from a step that has passed.
     pub fn notes(&self, step: Step, observed: &Observed) -> Option<String> {
         Some(match step {
             Step::Expiry => {
@@ -335,9 +341,13 @@ impl Subject<'_> {
         })
     }
 
-    /// An emptied member does harm with either `initial-cluster-state`. With `new`, a majority of
-    /// them creates an empty cluster. With `existing`, one votes for a member that lacks writes. So
-    /// it must not start: a unit can test for the data, and etcd exits if it has no peer to ask.
+    /// The remedy that stops a member from starting with an empty data directory.
+    ///
+    /// Such a member does harm with either `initial-cluster-state`. With `new`, a majority of empty
+    /// members creates an empty cluster. With `existing`, an empty member can vote for a member
+    /// that lacks writes. A systemd unit can test for the data before it starts etcd. Without a
+    /// unit, `initial-cluster` lists only the member itself, so etcd exits for lack of a peer to
+    /// ask.
     fn guard(&self) -> Option<Remedy> {
         let members = self.understood();
         let has_units = members.iter().all(|it| it.guard().is_some());
@@ -441,7 +451,8 @@ impl Subject<'_> {
         }
     }
 
-    /// A member answers no health check while it is defragmented.
+    /// Warns if a liveness probe would restart a member during a defragmentation, in which the
+    /// member answers no health check.
     fn impatient(&self, probe: &Probe) -> Option<Concern> {
         let quota = quota(&self.understood()[0]);
         let takes_s = self.time_to_copy().as_secs();
@@ -463,7 +474,8 @@ impl Subject<'_> {
         (probe.tolerance().as_secs() < takes_s).then(|| Concern::warning(why, remedy))
     }
 
-    /// Advises a newer patch, if one fixes known defects. A single seed seldom meets those.
+    /// Advises a newer patch release, if one fixes known bugs. The rehearsal's few seeds seldom
+    /// trigger those bugs.
     fn newer_patch(&self) -> Option<Concern> {
         let release = self.server().release?;
         let fixes =

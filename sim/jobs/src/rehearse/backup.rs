@@ -1,5 +1,5 @@
-//! Opens the user's backup, which is only ever read, and says what may surprise whoever restores
-//! it.
+//! Opens the user's backup, and lists what may surprise an operator who restores it. The backup is
+//! never changed.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -12,24 +12,28 @@ use detsim_reports::rehearsal::{Content, Flaw};
 
 use super::file::{self, Integrity};
 
-/// Where the database is, from a data directory and from the directories in it.
+/// The path of the database, relative to a data directory and to its subdirectories `member` and
+/// `member/snap`.
 const DATABASE: [&str; 3] = ["member/snap/db", "snap/db", "db"];
 
 /// A backup that can be read.
 pub struct Backup {
     /// The file that the runs read.
     pub path: PathBuf,
-    /// Without its changes.
+    /// What the backup contains. Its list of changes is cleared, to save memory.
     pub held: Imported,
     pub integrity: Integrity,
     pub content: Content,
-    /// How the file that the runs read differs from what the user named, in sentences.
+    /// Sentences on how the file that the runs read differs from the one that the user named.
     pub changes: Vec<String>,
 }
 
 impl Backup {
-    /// Reads a file or a data directory. What would not be the same when the runs read it, a pipe
-    /// or a running member's database, is copied to `directory`.
+    /// Reads a backup from a file or a data directory. A pipe or the database of a running member
+    /// is first copied to `directory`, because it would have changed by the time the runs read it.
+    ///
+    /// The outer error means that the file cannot be read. The inner error means that it is not a
+    /// usable backup.
     pub fn open(named: &Path, directory: &OutputDirectory) -> io::Result<Result<Backup, Flaw>> {
         let mut path = named.to_owned();
         let mut changes = Vec::new();
@@ -43,7 +47,7 @@ impl Backup {
             path = database;
         }
         let mut opened = File::open(&path)?;
-        // bbolt holds the lock for as long as its member runs.
+        // bbolt holds an exclusive lock on the file for as long as its member runs.
         let is_in_use = matches!(opened.try_lock_shared(), Err(TryLockError::WouldBlock));
         if is_in_use || !opened.metadata()?.is_file() {
             path = directory.path().join("backup.db");
@@ -69,7 +73,7 @@ impl Backup {
         Ok(Ok(Backup { path: path.canonicalize()?, held, integrity, content, changes }))
     }
 
-    /// What may surprise somebody who restores it, in sentences.
+    /// Returns sentences on what may surprise an operator who restores this backup.
     pub fn risks(&self) -> Vec<String> {
         let mut risks = Vec::new();
         if self.integrity == Integrity::Unhashed {

@@ -10,43 +10,43 @@ use detsim_record::words::and;
 pub const JOIN: &str = "run `etcdctl member add NAME --learner --peer-urls URL`, start it on an \
     empty directory with the settings that this prints, and run `etcdctl member promote ID`";
 
-/// What a cluster runs with.
+/// The configuration and the server binary with which a cluster runs.
 #[derive(Clone, Copy)]
 pub struct Version<'a> {
     pub deployment: &'a Deployment,
-    /// The index of its server among those of the rehearsal.
+    /// The index of the server binary in `Subject::servers`.
     pub server: usize,
 }
 
 impl Version<'_> {
-    /// The same server with other files.
+    /// Returns the same server binary with another configuration.
     pub fn with(self, deployment: &Deployment) -> Version<'_> {
         Version { deployment, server: self.server }
     }
 }
 
-/// A member's configuration, and the index of its server.
+/// A member's configuration, and the index of its server binary.
 pub type Setup = (Member, usize);
 
-/// What is done to one member.
+/// The change of one member.
 #[derive(Clone)]
 pub struct Move {
-    /// Its name in the scenario.
+    /// The member's name in the scenario.
     pub host: String,
-    /// `None` if it is added.
+    /// The member's setup before the move, or `None` if the member is added.
     pub from: Option<Setup>,
-    /// `None` if it is removed.
+    /// The member's setup after the move, or `None` if the member is removed.
     pub to: Option<Setup>,
 }
 
-/// What a move takes.
+/// What an operator must do to make a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Add,
     Remove,
-    /// A restart would not find the member's data, so it must get that from its peers.
+    /// A restart would not find the member's data, so the member is removed and added again.
     Replace,
-    /// Its peers must be told its new URL.
+    /// The member's peer URL changes, which needs `etcdctl member update` before the restart.
     Announce,
     Restart,
 }
@@ -68,8 +68,10 @@ impl Move {
     }
 }
 
-/// The moves of a change. Peers that would not accept each other's certificates first learn to, in
-/// a pass of its own, and forget the old ones in a last pass.
+/// The moves of a change, in up to three passes over the members.
+///
+/// If old and new members would not accept each other's certificates, the pass `before` makes each
+/// member accept the new ones too, and the pass `after` removes the old ones.
 pub struct Change {
     pub before: Vec<Move>,
     pub main: Vec<Move>,
@@ -79,7 +81,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Replaces each member's files, and nothing else.
+    /// The naive change, which replaces each member's files and does nothing else.
     pub fn plain(old: Version<'_>, new: Version<'_>) -> Change {
         let mut added = Vec::from_iter(new.deployment.hosts());
         let mut main = Vec::new();
@@ -94,12 +96,13 @@ impl Change {
             let host = if is_taken { format!("new-{host}") } else { host };
             main.push(Move { host, from: None, to: Some((member.clone(), new.server)) });
         }
-        // A cluster grows before it shrinks, so that it never has fewer copies than it will keep.
+        // Add members before removing any, so that the cluster never has fewer copies of the data
+        // than it will have at the end.
         main.sort_by_key(|it| it.kind().min(Kind::Replace));
         Change { before: Vec::new(), main, after: Vec::new(), size: old.deployment.members.len() }
     }
 
-    /// The same with the further steps that it needs.
+    /// The complete change, with the extra passes that new certificates need.
     pub fn planned(old: Version<'_>, new: Version<'_>) -> Change {
         let mut change = Change::plain(old, new);
         for main in &mut change.main {
@@ -126,12 +129,12 @@ impl Change {
         self.before.iter().chain(&self.main[..(self.main.len() / 2).max(1)])
     }
 
-    /// Whether it takes more than a restart of each member.
+    /// Whether the change needs more than one restart of each member.
     pub fn has_further_steps(&self) -> bool {
         self.moves().count() > self.main.len() || self.moves().any(|it| it.kind() != Kind::Restart)
     }
 
-    /// What an operator does, in order.
+    /// The instructions for an operator, in order.
     pub fn steps(&self) -> Vec<String> {
         let mut steps = Vec::new();
         let mut old = self.main.iter().filter_map(|it| it.from.as_ref());

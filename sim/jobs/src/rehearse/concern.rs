@@ -1,12 +1,13 @@
-//! A reason to change something, which a step has found.
+//! A problem that a step has found, with its remedy.
 
 use detsim_deployment::{Problem, Remedy};
 
 #[derive(Clone, Debug)]
 pub struct Concern {
-    /// The reason, in sentences. It is empty if the step's run says it all.
+    /// The reason, in sentences. It is empty if the step's run already shows the reason.
     pub why: String,
-    /// It fails its step, whatever the run shows. Otherwise it is at least a warning.
+    /// Whether the concern fails its step, even if the run passes. Otherwise it is at least a
+    /// warning.
     pub is_fatal: bool,
     pub remedy: Remedy,
 }

@@ -1,4 +1,5 @@
-//! What the user says of the cluster's links, disks and load, and of the outages that it may have.
+//! The user's description of the cluster's links, disks and load, and of the longest acceptable
+//! outage.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ pub struct Conditions {
     /// Writes per second.
     pub write_rate: Option<u64>,
     pub value_bytes: u64,
-    /// Zero if no client compacts.
+    /// The interval at which a client compacts the history. It is zero if no client does, and
+    /// `None` if the user has not said.
     pub compacted_every: Option<Duration>,
     pub disk: DiskModel,
 }
@@ -43,12 +45,12 @@ impl Conditions {
         })
     }
 
-    /// Bytes per second.
+    /// The bandwidth of each disk, in bytes per second.
     pub fn bandwidth(&self) -> u64 {
         self.disk.bandwidth.unwrap_or(USUAL_BANDWIDTH)
     }
 
-    /// The statement that gives disks that bandwidth.
+    /// The statement that limits all disks to [`Conditions::bandwidth`].
     pub fn limited_disks(&self) -> String {
         usual_disks(DiskModel { bandwidth: Some(self.bandwidth()), ..self.disk.clone() })
             .expect("it has a limit")
@@ -62,8 +64,9 @@ impl Conditions {
         links.into_iter().chain(usual_disks(self.disk.clone()))
     }
 
-    /// The heartbeat interval that suits them: a round trip and a sync, and at least etcd's
-    /// default. The election timeout should be ten of those. Source: etcd's guide "Tuning".
+    /// The heartbeat interval that suits these links and disks: a round trip plus a sync, and at
+    /// least etcd's default. The election timeout should be ten times as long. Source: etcd's guide
+    /// "Tuning".
     pub fn heartbeat_ms(&self) -> u64 {
         let sync =
             if let Some(SyncTime::Between(time)) = &self.disk.sync { time.max_ns } else { 0 };
@@ -71,7 +74,8 @@ impl Conditions {
         (both.as_millis() as u64).next_multiple_of(50).clamp(100, 5_000)
     }
 
-    /// Those that the user has not given, as a sentence.
+    /// A sentence that lists the conditions which detsim has assumed. `None` if the user has given
+    /// them all.
     pub fn assumed(&self) -> Option<String> {
         let all = [
             self.rtt.is_none().then(|| "round trips of up to 2 ms (--rtt)".to_owned()),

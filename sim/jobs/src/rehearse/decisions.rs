@@ -1,4 +1,5 @@
-//! Gathers what the steps have found into decisions, each once and the worst first.
+//! Groups the concerns of all steps into decisions. A decision is one change that the user should
+//! make, with all of its reasons.
 
 use detsim_campaign::interrupt;
 use detsim_deployment::{Deployment, Edit};
@@ -11,7 +12,7 @@ use super::steps::Step;
 #[derive(Default)]
 pub struct Decisions {
     all: Vec<Decision>,
-    /// Each edit with the title of its decision, and its words.
+    /// Each edit of a file, with the title of its decision and its description for the user.
     edits: Vec<(Edit, String, Option<String>)>,
 }
 
@@ -24,7 +25,8 @@ pub fn merge<T: PartialEq>(list: &mut Vec<T>, more: impl IntoIterator<Item = T>)
     }
 }
 
-/// A step's concerns. One that nothing explains is a decision too.
+/// The concerns of a step. If none of them explains why the step failed or is undecided, one is
+/// added that says so, because every such step needs a decision.
 fn concerns(Judged { step, row, concerns, .. }: &Judged) -> Vec<(Outcome, Concern)> {
     let mut all = concerns.clone();
     if !interrupt::is_requested()
@@ -51,12 +53,14 @@ fn conflict(one: &Edit, other: &Edit) -> bool {
 }
 
 impl Decisions {
-    /// Adds those of a round, and returns the edits that have not been tried.
+    /// Adds the concerns of one round of steps, and updates which earlier decisions are fixed.
+    /// Returns the edits that no earlier round has tried.
     pub fn add(&mut self, steps: &[Judged], deployment: &Deployment) -> Vec<Edit> {
         let known = self.all.len();
         let mut new = Vec::new();
-        // A step that still fails may do so for another named reason, but a quota is full or it is
-        // not.
+        // A step that still fails with a concern may fail for a new reason, so the earlier decision
+        // can be fixed all the same. That does not hold for the step `quota`: if it fails, the
+        // quota is still too small.
         let is_settled = |name: &&str| {
             steps.iter().any(|step| {
                 step.row.name == *name
@@ -114,7 +118,8 @@ impl Decisions {
         new
     }
 
-    /// `patched` has the first so many edits.
+    /// Returns the decisions, worst first. `patched` is the deployment after the first `count`
+    /// edits.
     pub fn ranked(mut self, patched: &Deployment, count: usize) -> Vec<Decision> {
         for decision in &mut self.all {
             for (index, (edit, _, words)) in
@@ -128,7 +133,8 @@ impl Decisions {
             }
         }
         self.all.iter_mut().for_each(|it| it.by_hand.retain(|words| !it.patched.contains(words)));
-        // What another decision has fixed needs none of its own.
+        // Drop a decision that has no edits of its own, and that another decision's edits have
+        // fixed.
         self.all.retain(|decision| {
             !decision.is_fixed || self.edits.iter().any(|edit| edit.1 == decision.title)
         });

@@ -18,8 +18,9 @@ const PAGE: usize = 4_096;
 /// How a bbolt file begins: the header of meta page 0, the magic number, the format's version.
 const BBOLT: &[u8] = b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed\x02\0\0\0";
 
-/// What may be around a backup: the offset and bytes of its magic number, the kind of flaw, the
-/// format, and the command that removes it.
+/// The compressed, archived and encrypted formats that may contain a backup. Each has the offset
+/// and the bytes of its magic number, the kind of flaw, the name of the format, and the command
+/// that extracts the backup.
 const WRAPPERS: &[(usize, &[u8], &str, &str, &str)] = &[
     (0, b"\x1f\x8b", "compressed", "a gzip file", "gzip -d"),
     (0, b"\x1f\x9d", "compressed", "a file compressed with `compress`", "gzip -d"),
@@ -44,12 +45,12 @@ const SAVE: &str = "A backup is what `etcdctl snapshot save` writes, or a member
 const COPY_AGAIN: &str = "Copy the file again from its source. If the source is damaged too, use \
                           another backup or save a new one.";
 
-/// Whether a hash vouches for a file's content.
+/// Whether a hash confirms a file's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Integrity {
     /// A snapshot whose hash matches.
     Verified,
-    /// A database without a hash. Its structure is sound.
+    /// A database without a hash, whose structure is valid.
     Unhashed,
 }
 
@@ -111,9 +112,9 @@ fn wrapper(file: &[u8]) -> Option<Flaw> {
     Some(Flaw { kind, what: (*format).to_owned(), advice })
 }
 
-/// What a file is that does not begin like a database.
+/// Says what is wrong with a file that does not begin with valid bbolt meta pages.
 fn without_meta_pages(file: &[u8]) -> Flaw {
-    // Each page of a database begins with its number.
+    // Each page of a bbolt database begins with its page number.
     let is_page = |(id, page): (u64, &[u8])| page.starts_with(&id.to_le_bytes());
     let has_pages = (0..).zip(file.chunks(PAGE)).skip(1).any(is_page);
     if let Some(wrapper) = wrapper(file) {
@@ -153,12 +154,12 @@ fn truncated(what: String) -> Flaw {
     Flaw { kind: "truncated", what, advice: COPY_AGAIN.to_owned() }
 }
 
-/// The flaw of a file that was a backup once.
+/// The flaw of a file that was once a valid backup.
 pub fn damaged(what: String) -> Flaw {
     Flaw { kind: "damaged", what, advice: COPY_AGAIN.to_owned() }
 }
 
-/// The flaw of something that never was a backup, and is `what` instead.
+/// The flaw of a file that never was a backup. `what` says what it is instead.
 pub fn foreign(what: String) -> Flaw {
     let what = format!("not an etcd database, but {what}");
     Flaw { kind: "foreign", what, advice: SAVE.to_owned() }

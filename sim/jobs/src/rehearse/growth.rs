@@ -1,4 +1,4 @@
-//! Works out when a member's real quota is full. No run could last that long.
+//! Calculates when a member's real quota will be full. A simulated run could not last that long.
 
 use detsim::language::value::show_size;
 use detsim_deployment::{LauncherKind, Member, Remedy};
@@ -13,29 +13,34 @@ const MODE: &str = "auto-compaction-mode";
 const RETENTION: &str = "auto-compaction-retention";
 /// etcd's default quota, and the largest that it recommends.
 const QUOTAS: [u64; 2] = [2 << 30, 8 << 30];
-/// The five segments of the WAL that etcd keeps, and the one that it prepares.
+/// The disk space of the WAL: the five segments that etcd keeps, and the one that it preallocates.
 const WAL_BYTES: u64 = 6 * 64_000_000;
 /// Writes per second, unless the user states a rate.
 const ASSUMED_RATE: u64 = 10;
 const HOUR_S: f64 = 3_600.0;
-/// The interval of kube-apiserver's compactions, and of etcd's in the mode `revision`.
+/// The seconds between kube-apiserver's compactions. etcd's own compaction in the mode `revision`
+/// has the same interval.
 const INTERVAL_S: f64 = 300.0;
 
-/// In bytes.
+/// A member's `quota-backend-bytes`, or etcd's default.
 pub fn quota(member: &Member) -> u64 {
     number(member, QUOTA, QUOTAS[0])
 }
 
-/// The bytes that a revision takes: its value, a key and headers, in leaves that bbolt splits when
-/// they are nine tenths full and have two entries.
+/// The bytes of the database that one revision needs, for a value of this size. It includes the
+/// key, the headers, and the unused space in bbolt's leaf pages. bbolt splits a leaf when it is
+/// nine tenths full and has at least two entries.
 fn revision_bytes(value: u64) -> f64 {
     let entry = value + 80;
     let in_leaf = (3_670 / entry).max(2);
     (16 + in_leaf * entry).next_multiple_of(4_096) as f64 / in_leaf as f64
 }
 
-/// The most revisions that a member's own compaction keeps at a rate; `None` if it is off. A number
-/// without a unit means hours or revisions, and a duration is taken in nanoseconds in both modes.
+/// The most revisions that a member's auto-compaction keeps, at `rate` writes per second. `None` if
+/// auto-compaction is off.
+///
+/// As in etcd, a `retention` without a unit means hours in the mode `periodic`, and revisions in
+/// the mode `revision`. In the mode `revision`, a duration counts as its number of nanoseconds.
 fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
     let count = retention.parse::<i64>().ok();
     let nanos = detcd::config::value::parse_duration(retention).ok();
@@ -61,12 +66,13 @@ pub struct Growth<'a> {
     subject: &'a Subject<'a>,
     member: &'a Member,
     rate: f64,
-    /// The bytes that it begins with.
+    /// The size of the database at the beginning, in bytes.
     initial: f64,
     revision_bytes: f64,
-    /// The seconds between the compactions of a client.
+    /// The seconds between a client's compactions, or `None` if no client compacts.
     client_interval: Option<f64>,
-    /// Neither etcd nor a known client compacts, so a client is assumed to.
+    /// Whether detsim only assumes that a client compacts, because neither etcd nor a known client
+    /// does.
     is_client_assumed: bool,
 }
 
@@ -101,7 +107,9 @@ impl<'a> Growth<'a> {
         self.initial + revisions * self.revision_bytes
     }
 
-    /// The largest size at a rate, which may be infinite. Whichever member leads decides.
+    /// The largest size in bytes that the database reaches at `rate` writes per second. It is
+    /// infinite if nothing compacts. Only the leader's auto-compaction acts, and any member may
+    /// lead, so the longest retention counts.
     fn peak(&self, rate: f64) -> f64 {
         let kept =
             |member: &Member| retained(member.get(MODE).as_deref(), &member.get(RETENTION)?, rate);
@@ -110,7 +118,8 @@ impl<'a> Growth<'a> {
         self.size(self.client_interval.map_or(own, |interval| own.min(2.0 * interval * rate)))
     }
 
-    /// Asks whether a client compacts, if that was assumed.
+    /// Returns the question whether a client compacts the history, if detsim had to assume that one
+    /// does.
     pub fn question(self) -> Option<Unseen> {
         let without = Growth { client_interval: None, ..self };
         without.is_client_assumed.then(|| Unseen {
@@ -125,7 +134,7 @@ impl<'a> Growth<'a> {
         })
     }
 
-    /// The result, as a sentence.
+    /// A sentence on when the quota will be full, or on how much of it stays free.
     pub fn forecast(&self) -> String {
         let quota = quota(self.member);
         let peak = self.peak(self.rate);
@@ -158,7 +167,8 @@ impl<'a> Growth<'a> {
         let quota = quota(member) as f64;
         let peak = self.peak(self.rate);
         let mut all = Vec::new();
-        // With a rate that is only assumed, it fails only if hardly any cluster could live with it.
+        // If the write rate is only assumed, the step fails only if even one write per second would
+        // fill the quota.
         let is_fatal = self.subject.conditions.write_rate.is_some()
             || member.get(RETENTION).is_some_and(|it| it != "0") && self.peak(1.0) >= quota;
         let mut needed = peak;
@@ -215,7 +225,7 @@ impl<'a> Growth<'a> {
         }
     }
 
-    /// Where the settings or the load exceed what etcd is made for.
+    /// Warns if the values or the quota are larger than etcd supports.
     fn limits(&self) -> Option<Concern> {
         let value = self.subject.conditions.value_bytes;
         let request = number(self.member, "max-request-bytes", 3 << 19);
@@ -233,7 +243,8 @@ impl<'a> Growth<'a> {
             .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
     }
 
-    /// A quota must stop writes while the volume still has room for a defragmentation.
+    /// Warns if the volume is too small. The quota must stop writes while the volume still has room
+    /// for a defragmentation.
     fn volume(&self) -> Option<Concern> {
         let capacity = self.member.capacity()?;
         let quota = quota(self.member);

@@ -1,9 +1,10 @@
-//! Runs the user's release of etcd with the user's configuration through what
-//! happens to a cluster in its life, and says what to change.
+//! Runs the user's release and configuration of etcd through restarts, failures and upgrades, and
+//! says what to change.
 //!
-//! Each [`Step`] is an ordinary scenario. What the steps find becomes decisions, and those become
-//! one patch. The patch is rolled out on a running cluster, and the patched files go through every
-//! step, so that the advice is tested too.
+//! Each [`Step`] is an ordinary scenario. The problems that the steps find are grouped into
+//! decisions, whose edits become one patch of the user's files. That patch is then rolled out on a
+//! running cluster, and the patched files go through every step again, so that the advice is tested
+//! too.
 
 mod advice;
 mod backup;
@@ -54,7 +55,8 @@ use crate::disks::Disk;
 
 /// The exit code for a backup that is not usable.
 const BAD_BACKUP: u8 = 8;
-/// One mistake can hide another, so the patch grows up to so many times.
+/// The most rounds with a patch. One mistake can hide another, so each round may add edits to the
+/// patch.
 const PATCHES_MAX: usize = 3;
 const PATCH: &str = "advice.patch";
 
@@ -68,20 +70,20 @@ pub struct Options {
     /// The files that configure and start etcd: one for each member, or one as the pattern for all.
     /// If there is none, three plain members are rehearsed.
     pub files: Vec<PathBuf>,
-    /// The files that are to replace those. If there are any, the steps run with them, after a
-    /// running cluster has got them one member at a time.
+    /// The files that are to replace `files`. If there are any, a running cluster gets them one
+    /// member at a time, and the other steps run with them.
     pub to: Vec<PathBuf>,
     /// The size of the cluster, if it is larger than the files say.
     pub members: Option<u8>,
-    /// The directory below which the certificates and other files of the configuration are.
+    /// The directory below which the configuration's certificates and other files are found.
     pub root: Option<PathBuf>,
-    /// The release to which the cluster is upgraded, and from which it goes back.
+    /// The release to which the cluster is upgraded, and from which it is downgraded again.
     pub upgrade_to: Option<String>,
     /// A snapshot, a copy of `member/snap/db`, or a data directory to restore. It is only read.
     pub backup: Option<PathBuf>,
     /// The user's backup and restore scripts.
     pub runbook: Runbook,
-    /// Whether the advice is left without a patch.
+    /// Whether to give the advice without writing and rehearsing a patch.
     pub no_patch: bool,
     /// If it is not empty, only the first start and these [`STEPS`] are rehearsed.
     pub only: Vec<String>,
@@ -124,7 +126,8 @@ impl Options {
         self.only.iter().any(|name| name == step.name())
     }
 
-    /// The steps that are selected, and those that they begin with. A change is always rehearsed.
+    /// The selected steps, and the steps that they depend on. With `--to`, the steps of the change
+    /// are always included.
     fn steps(&self) -> Vec<Step> {
         let is_selected = |step: &Step| {
             self.only.is_empty() || self.names(*step) || step.is_change() && !self.to.is_empty()
@@ -144,7 +147,7 @@ impl Options {
 
 /// The result of a rehearsal.
 pub struct Rehearsed {
-    /// What it has found.
+    /// The results of the steps, and the advice.
     pub report: Report,
     /// Whether a step with a warning counts as undecided.
     pub fails_on_warnings: bool,
@@ -153,7 +156,8 @@ pub struct Rehearsed {
     pub conclusion: Conclusion,
 }
 
-/// The cluster as the files describe it, and the scenario of its first start. Nothing is run.
+/// Returns the cluster as detsim understands the files, and the scenario of its first start.
+/// Nothing is run.
 ///
 /// # Errors
 ///
@@ -173,12 +177,12 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
     Err(Usage(format!("--accept: there is no step `{name}`; the steps are `{}`", STEPS.join("`, `"))))
 }
 
-/// Rehearses, and writes the report. The monitor first gets the cluster that was understood.
+/// Rehearses, and writes the report. Before the first run, it announces the cluster to the monitor.
 ///
 /// # Errors
 ///
 /// If the configuration, the backup or a server cannot be read, or no report can be written. A
-/// damaged backup is a result.
+/// damaged backup is not an error, but part of the result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     require_known_steps(context)?;
     let (old, deployment) = deployments(options)?;
@@ -216,8 +220,8 @@ fn fails_on_warnings(context: &Context) -> bool {
     context.criteria.fails_on(WARNINGS) || context.criteria.fails_on(CAVEATS)
 }
 
-/// Rehearses the files as they are, and then with the patch. `old` has the files that they replace.
-/// Also returns the worst verdict without the patch.
+/// Rehearses the files as they are, and then with the patch. With `--to`, `old` is the round of the
+/// files that are being replaced. Also returns the worst verdict without the patch.
 fn rounds<'a>(
     stage: Stage<'a>,
     subject: Subject<'a>,
@@ -278,13 +282,13 @@ fn rounds<'a>(
     Ok((report, worst))
 }
 
-/// What no step has looked at.
+/// The questions that no step has answered, which the user must check by hand.
 fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
     let guesses = deployment.guesses.iter().filter(|it| it.topic >= Topic::Storage);
     let mut all = Vec::from_iter(
         guesses.map(|it| Unseen { what: it.what.clone(), check: it.settled_by.clone() }),
     );
-    // The files of several members usually say the same.
+    // The files of several members usually raise the same question, which is listed once.
     all.sort_by_key(|it| (it.check.clone(), it.subject().to_owned()));
     all.dedup_by(|later, first| later.subject() == first.subject());
     all.extend((!options.only.is_empty()).then(|| Unseen {
@@ -294,8 +298,8 @@ fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
     all
 }
 
-/// Turns what the first round has found into decisions, and rehearses their patch for as long as
-/// that grows. Only the decisions, the patch and its steps are filled in.
+/// Turns the concerns of the first round into decisions, and rehearses their patch until it gains
+/// no more edits. In the returned report, only `decisions`, `patch` and `after` are filled in.
 fn advise<'a>(
     stage: Stage<'a>,
     first: &mut Round<'a>,
@@ -306,7 +310,8 @@ fn advise<'a>(
     let running = subject.running.or(first.has_started().then_some(&subject));
     let earlier = |step: Step| Some(before.iter().find(|it| it.step == step)?.row.outcome);
     let mut steps = Step::ALL.to_vec();
-    // The way back is of interest only for a change of the user's own.
+    // Rollbacks and downgrades of detsim's patch are rehearsed only if the user's own change had
+    // them.
     steps.retain(|step| {
         let is_asked = earlier(*step).is_some_and(|it| it != Outcome::Skipped);
         !step.is_change() || *step == Step::Change || is_asked
@@ -324,7 +329,7 @@ fn advise<'a>(
         made += edits.len();
         let next = Subject { deployment: &patched, running, is_aged: true, ..subject };
         after = Round::begin(stage, next, &format!("-patch{number}"), &steps)?.judge_all(&steps)?;
-        // A step that was not asked for matters only if the patch makes it worse.
+        // A step that the user did not select matters only if the patch makes it worse.
         let mut unasked = Vec::from_iter(after.iter_mut().filter(|it| earlier(it.step).is_none()));
         if !first.has_aged() {
             unasked
@@ -349,11 +354,12 @@ fn advise<'a>(
     let rollout =
         running.filter(|_| made > 0).map(|_| rollout(&last, Step::Change, &after, &worse));
     let mut decisions = decisions.ranked(&patched, made);
-    // The step `change` has taken the further steps that `restarts-only` leaves out.
+    // `restarts-only` fails without the extra steps of a change. The step `change` takes them, so
+    // its success shows that the advice works.
     for decision in decisions.iter_mut().filter(|it| it.steps == [Step::RestartsOnly.name()]) {
         decision.is_fixed = earlier(Step::Change) == Some(Outcome::Passed);
     }
-    // A patch that has fixed nothing is no advice.
+    // Recommend the patch only if it has fixed something, or may have.
     let may_help = |step: &Judged| {
         step.row.outcome == Outcome::Undecided
             || earlier(step.step) > Some(step.row.outcome.max(Outcome::Passed))
@@ -370,8 +376,9 @@ fn advise<'a>(
     })
 }
 
-/// Leaves the guard against empty data directories to the operator if the first start has failed.
-/// The cluster may not exist yet, so the patch must let its members begin without data.
+/// If the first start has failed, keeps the guard against empty data directories out of the patch,
+/// and lists it as manual work. The cluster may not exist yet, so its members must be able to start
+/// without data.
 fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: &Deployment) {
     if first_start != Some(Outcome::Failed) {
         return;
@@ -407,7 +414,8 @@ fn write_patch(
     Patch { file: PATCH, command, is_partial, rollout }
 }
 
-/// How to interrupt the scripts, as a sentence, if they have passed.
+/// If the user's scripts have passed, returns a sentence with the command that crashes them at each
+/// disk operation.
 fn enumeration(
     context: &Context,
     subject: &Subject<'_>,
@@ -426,7 +434,8 @@ fn enumeration(
     Some(format!("To interrupt your scripts at their disk operations, run `{line}`."))
 }
 
-/// The cluster that runs today if `--to` changes it, and the one that is rehearsed.
+/// Reads the user's files. Returns the current deployment if `--to` replaces it, and the deployment
+/// that is rehearsed.
 fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Usage> {
     if let Some(root) = options.root.as_ref().filter(|it| !it.is_dir()) {
         return Err(Usage(format!("--root: there is no directory {}", shown(root))));
@@ -444,7 +453,8 @@ fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Us
     Ok((old, deployment))
 }
 
-/// The sandbox with the release that runs today, and the one to upgrade to.
+/// Selects the sandbox with the current release, and with the release to upgrade to if there is
+/// one.
 fn choice(
     context: &Context,
     options: &Options,
@@ -478,7 +488,7 @@ fn choice(
     Ok(choice)
 }
 
-/// The result for a backup from which no cluster can be restored.
+/// The report for a backup from which no cluster can be restored.
 fn refused(Flaw { kind, what, advice }: Flaw) -> Report {
     let seen =
         vec![format!("The backup is not usable: {kind}: {what}."), "No step was run.".to_owned()];

@@ -1,4 +1,4 @@
-//! Reads from the record of a step what an operator wants to know.
+//! Extracts what an operator wants to know from the record of a step's run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::scripts::Scripts;
 /// The most characters of a message from etcd that a row shows.
 const QUOTED_MAX: usize = 240;
 
-/// The findings that say that acknowledged data is gone.
+/// The rules whose violation means that acknowledged data is lost.
 const LOSSES: [Rule; 4] =
     [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
 
@@ -27,18 +27,18 @@ const LOSSES: [Rule; 4] =
 pub struct Observed {
     /// What clients saw, and which members exited, in sentences.
     pub seen: Vec<String>,
-    /// See `Row::outage`.
+    /// The longest outage of the step.
     pub outage: Option<OutageSummary>,
-    /// See `Row::outages`.
+    /// The longest outage of each class of requests.
     pub outages: Vec<(&'static str, OutageSummary)>,
-    /// See `Row::lost`.
+    /// Which writes were lost, if that is known.
     pub lost: Option<Lost>,
     /// A member exited without being asked to.
     pub has_exits: bool,
     /// Clients have seen more than one Raft term.
     pub has_election: bool,
     pub was_restarted_by_probe: bool,
-    /// Whether the last read of `MARKER` found that key; `None` if it got no answer.
+    /// Whether the last read of [`MARKER`] found that key. `None` if the read got no response.
     pub has_marker: Option<bool>,
     /// How long it took from the beginning of a restore until all members served.
     pub recovery: Option<Duration>,
@@ -97,12 +97,13 @@ fn has_marker(run: &RunRecord) -> Option<bool> {
     Some(found.count > 0)
 }
 
-/// When the step itself began, after the cluster's past.
+/// The time at which the step itself began, after the cluster was created and aged.
 fn began(run: &RunRecord) -> Time {
     measure::period(&run.history, run.history.ended).start
 }
 
-/// Why the run did not pass, unless that is told as a loss or as an exit.
+/// A sentence on why the run did not pass. `None` if it passed, or if [`exits`] already explains
+/// the failure.
 fn failure(run: &RunRecord) -> Option<String> {
     let Some(primary) = run.primary() else {
         return (!run.reason.is_empty())
@@ -125,7 +126,7 @@ fn failure(run: &RunRecord) -> Option<String> {
     }
 }
 
-/// The members that have ended, or have not served since their last start.
+/// Names the members that have exited, or have not served clients since their last start.
 fn culprits(run: &RunRecord) -> String {
     let history = &run.history;
     let processes = &history.facts().processes;
@@ -147,11 +148,12 @@ fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator
     fields.filter(|(name, _)| name == "error").map(|(_, error)| error.as_str())
 }
 
-/// The first member that exited by itself, or script that failed, with its reason.
+/// A sentence on the first member that exited by itself or script that failed, with the reason.
 fn exits(run: &RunRecord) -> Option<String> {
     let is_done = |exit: &ProcessExit| exit.code == 0 && run.history.app_on(exit.member).is_some();
     let exit = run.history.exits.iter().find(|it| !it.requested && !is_done(it))?;
-    // The last words of a member that its peers have refused are only that it is stopping.
+    // If its peers have rejected a member, its last log line only says that it is stopping. The
+    // cause is in an earlier "server error" line.
     let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
     let refusals = lines.filter(|it| it.message == "server error" && it.at <= exit.at);
     let reason = cut(logged_errors(refusals).last().unwrap_or(&exit.reason), QUOTED_MAX);
@@ -159,14 +161,14 @@ fn exits(run: &RunRecord) -> Option<String> {
     Some(format!("{name} exited with code {}: \"{reason}\".", exit.code))
 }
 
-/// For a step that failed, the error of a connection that members logged most often.
+/// For a failed step, a sentence with the connection error that the members logged most often.
 fn complaint(run: &RunRecord) -> Option<String> {
     run.primary().filter(|it| it.severity != Severity::Safety)?;
     let with = |text: &str| {
         let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
         most_frequent(errors.filter(|it| it.contains(text)))
     };
-    // An earlier one causes the later ones.
+    // The kinds are in the order of causes: a certificate error also causes TLS and dial errors.
     let (_, error) = ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(with)?;
     Some(format!("Members logged \"{}\".", cut(error, QUOTED_MAX)))
 }
@@ -177,7 +179,8 @@ fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a
     counts.into_iter().map(|(text, count)| (count, text)).max()
 }
 
-/// How many requests failed after their clients' retries, and with which error most often.
+/// A sentence on how many requests failed despite the clients' retries, and on their most frequent
+/// error.
 fn errors(run: &RunRecord) -> Option<String> {
     let history = &run.history;
     let period = measure::period(history, history.ended);
@@ -213,7 +216,7 @@ fn errors(run: &RunRecord) -> Option<String> {
     })
 }
 
-/// When the first restore after a time began.
+/// The time of the first restore that began at or after `since`.
 fn restore_began(run: &RunRecord, since: Time) -> Option<Time> {
     let mut changes = run.history.facts().processes.data_changes.iter();
     Some(changes.find(|change| change.data == NewData::Restored && change.at >= since)?.at)
@@ -221,7 +224,8 @@ fn restore_began(run: &RunRecord, since: Time) -> Option<Time> {
 
 fn recovery(run: &RunRecord) -> Option<Duration> {
     let history = &run.history;
-    // A script's restore shows only when its member starts.
+    // A restore by the user's script is recorded only when its member starts, so the time is
+    // measured from the start of the script.
     let script = history.apps.iter().find(|app| history.app_name(app).starts_with("restore-"));
     let began = match script {
         Some(script) => history.facts().processes.starts(script.host?).next()?,
@@ -263,8 +267,8 @@ fn lost(run: &RunRecord) -> Option<Lost> {
     writes().next().map(|_| Lost::Nothing)
 }
 
-/// A diagnosis lists the faults before it. Those include the cluster's past, and the step says
-/// more.
+/// Removes the list of preceding faults from a diagnosis. The list includes the faults of the step
+/// `ageing`, and the step's own description says more.
 fn without_faults(sentence: &str) -> String {
     match sentence.split_once(" after ") {
         Some((what, rest)) => format!("{what}{}", rest.find(": ").map_or(".", |at| &rest[at..])),

@@ -1,4 +1,4 @@
-//! Tells an operator how a change has gone, and how to make it.
+//! Tells an operator whether a change is safe, and how to make it.
 
 use detsim_deployment::Topic;
 use detsim_record::words::and;
@@ -8,8 +8,8 @@ use super::change::Kind;
 use super::round::Judged;
 use super::steps::{Step, Subject};
 
-/// The result of the step `change` or `upgrade`, and of going back. `worse` are the other steps
-/// that the change makes fail.
+/// Describes the result of the step `change` or `upgrade`, and of rolling it back. `worse` lists
+/// the other steps that fail because of the change.
 pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[Step]) -> Rollout {
     let row = |step| Some(&judged.iter().find(|it| it.step == step)?.row);
     let outcome = |step| row(step).map_or(Outcome::Skipped, |it| it.outcome);
@@ -23,7 +23,7 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
     let doubt = is_data_unknown
         .then(|| "Check that each member's data outlasts a restart. If not, stop here.".to_owned());
     let is_simple = announcement.is_none() && !plan.has_further_steps();
-    // The warnings that the old files had too are allowed by now.
+    // Warnings that the old files had too were already excused, so any remaining warning is new.
     let has_warning = step == Step::Change && outcome(Step::Settings) == Outcome::Warning;
     let outage = row(step).and_then(|it| it.outage).map(|it| it.words()).unwrap_or_default();
     let verdict = match outcome(step) {

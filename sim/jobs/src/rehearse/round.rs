@@ -1,4 +1,5 @@
-//! Runs the steps for one version of the user's files, and judges each.
+//! Runs a round, which is all steps with one version of the user's files, and decides the outcome
+//! of each step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use super::steps::{Step, Subject};
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
 
-/// What is kept of a run.
+/// The parts of a run that the report needs.
 struct Run {
     summary: RunSummary,
     observed: Observed,
@@ -30,14 +31,14 @@ struct Run {
 pub struct Judged {
     pub step: Step,
     pub row: Row,
-    /// The verdict that it stands for.
+    /// The verdict that this step contributes to the exit code.
     pub verdict: Verdict,
-    /// Why it has not simply passed, each with what it makes of the step.
+    /// The step's concerns, each with the outcome that it causes.
     pub concerns: Vec<(Outcome, Concern)>,
 }
 
 impl Judged {
-    /// Adds a reason, which can only make the step worse.
+    /// Adds a concern. The step's outcome can only get worse from it.
     fn add(&mut self, outcome: Outcome, concern: Concern) {
         self.worsen(outcome);
         self.concerns.push((outcome, concern));
@@ -52,12 +53,14 @@ impl Judged {
         });
     }
 
+    /// Excuses the step, so that it affects neither the advice nor the exit code.
     pub fn allow(&mut self) {
         self.row.outcome = Outcome::Allowed;
         self.verdict = Verdict::Passed;
         self.concerns.clear();
     }
 
+    /// Worsens the outcome, and puts the sentence first in the step's row.
     fn say(&mut self, outcome: Outcome, sentence: impl Into<String>) {
         self.worsen(outcome);
         self.row.seen.insert(0, sentence.into());
@@ -71,20 +74,21 @@ pub struct Stage<'a> {
     pub options: &'a Options,
     pub campaign: &'a Campaign,
     pub choice: &'a Choice,
-    /// The same world, in which runs that begin alike share that work.
+    /// The same world with checkpoints, so that runs with the same beginning simulate it only once.
     pub shared: &'a Choice,
 }
 
 pub struct Round<'a> {
     stage: Stage<'a>,
     pub subject: Subject<'a>,
-    /// What the names of its files end with.
+    /// The suffix of this round's file names, such as `-patch1`.
     suffix: String,
     runs: BTreeMap<Step, Vec<Run>>,
 }
 
 impl<'a> Round<'a> {
-    /// Runs the steps with which the others begin, if any of `steps` does.
+    /// Begins a round by running `first-start`, and `ageing` if it is among `steps`. All other
+    /// steps build on these two.
     pub fn begin(
         stage: Stage<'a>,
         subject: Subject<'a>,
@@ -100,16 +104,17 @@ impl<'a> Round<'a> {
         Ok(round)
     }
 
-    /// Runs those of some steps that it has not run yet, and judges them all.
+    /// Runs those `steps` that have not run yet, and returns the outcomes of all `steps`.
     pub fn judge_all(&mut self, steps: &[Step]) -> Result<Vec<Judged>, Usage> {
-        // A change begins with other files, which may start although these do not.
+        // A change starts from the old files, so it can run even if the new files cannot create a
+        // cluster.
         let can_run = |step: &Step| {
             (self.has_started() || self.subject.running.is_some() && step.is_change())
                 && *step != Step::Settings
                 && !self.runs.contains_key(step)
                 && self.subject.why_skipped(*step).is_none()
         };
-        // The last ones take longest.
+        // The last steps take longest, so they start first.
         let due = steps.iter().rev().copied().filter(can_run);
         let (heavy, light): (Vec<Step>, Vec<Step>) = due.partition(|it| self.subject.is_heavy(*it));
         self.run_steps(&light, self.stage.shared)?;
@@ -117,7 +122,8 @@ impl<'a> Round<'a> {
         Ok(steps.iter().map(|step| self.judge(*step)).collect())
     }
 
-    /// Allows those of another round's steps that go no better in this one.
+    /// Excuses the steps of another round that go no better in this round. Their problems are then
+    /// not caused by the other round's files.
     pub fn excuse(&mut self, others: Vec<&mut Judged>) -> Result<(), Usage> {
         let is_due =
             |other: &&mut Judged| other.row.outcome >= Outcome::Warning && !other.step.is_change();
@@ -128,7 +134,8 @@ impl<'a> Round<'a> {
                 let mut old = own.concerns.iter();
                 old.any(|it| it.0 >= *outcome && it.1.remedy.title == concern.remedy.title)
             };
-            // What was guessed is no better known for being old.
+            // With `--to`, an undecided step stays undecided, even if the old files needed the same
+            // guess.
             let is_known =
                 other.row.outcome != Outcome::Undecided || self.stage.options.to.is_empty();
             other.concerns.retain(|concern| !(is_known && is_old(concern)));
@@ -222,7 +229,8 @@ impl<'a> Round<'a> {
         self.runs.values().flatten().map(|run| &run.summary)
     }
 
-    /// How the clusters of its steps differ from the user's, in sentences.
+    /// Sentences on how the simulated clusters of this round's steps differ from the user's
+    /// cluster.
     pub fn changes(&self) -> impl Iterator<Item = String> {
         self.runs.keys().filter_map(|step| self.subject.change(*step))
     }
@@ -237,7 +245,8 @@ impl<'a> Round<'a> {
         let guesses = self.subject.versions(step).map(|version| &version.deployment.guesses);
         let guesses = guesses.into_iter().flatten().filter(|guess| step.hangs_on(guess.topic));
         let guesses = BTreeSet::from_iter(guesses);
-        // The other guesses assume the best, so a failure stands in spite of them.
+        // A guess about these topics makes the run meaningless. Other guesses assume the best case,
+        // so a failure counts in spite of them.
         let is_open = guesses.iter().any(|guess| match guess.topic {
             Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
             Topic::Bootstrap => step != Step::FirstStart,
@@ -277,8 +286,8 @@ impl<'a> Round<'a> {
         judged
     }
 
-    /// In the step `change`, the guesses that only the new files need. The run has not tried that
-    /// part of the change, so it cannot show the change to be safe.
+    /// For the step `change`, the guesses that only the new files need. The run has not tried that
+    /// part of the change, so it cannot show that the change is safe.
     fn new_guesses(&self, step: Step) -> Vec<&'a Guess> {
         let Some(running) = self.subject.running.filter(|_| step == Step::Change) else {
             return Vec::new();
@@ -288,7 +297,8 @@ impl<'a> Round<'a> {
         self.subject.deployment.guesses.iter().filter(is_new).collect()
     }
 
-    /// `is_open` says that the run rests on a guess, however it has ended.
+    /// Decides the outcome of a step from its worst run. `is_open` means that the run depends on a
+    /// guess, so the step is undecided however the run ended.
     fn judge_run(&self, step: Step, run: &Run, is_open: bool, judged: &mut Judged) {
         let Run { summary, observed, .. } = run;
         let limit = self.subject.conditions.max_outage;
@@ -347,8 +357,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// A step is undecided if some of its seeds were not run, or if a run falls short of the
-    /// demands.
+    /// Decides the outcome of a step whose worst run passed. The step is still undecided if some of
+    /// its seeds did not run, or if a run does not meet the demands of `--fail-on`.
     fn judge_passed(&self, step: Step, observed: &Observed, judged: &mut Judged) {
         let mut runs = Vec::from_iter(self.runs[&step].iter().map(|run| run.summary.clone()));
         self.stage.campaign.gate.judge(&mut runs, self.stage.choice);
@@ -369,7 +379,7 @@ impl<'a> Round<'a> {
             row.outage = recovery.map(|lasts| Downtime { lasts, has_ended: true });
         } else {
             row.outage = observed.outage.map(Downtime::of);
-            // The other requests are too rare to time an outage.
+            // Other classes of requests are sent too seldom to measure an outage.
             row.outages = observed
                 .outages
                 .iter()

@@ -5,19 +5,20 @@ use detsim::language::value::quoted;
 use detsim_deployment::{Deployment, Guess, LauncherKind, Topic, initial_cluster};
 use detsim_results::command;
 
-/// The user's scripts. The step `runbook` runs only if there is one that restores.
+/// The user's scripts. The step `runbook` runs only if there is a restore script.
 #[derive(Clone, Debug)]
 pub struct Runbook {
     /// The restore script, with its arguments. It runs as root on every member's host.
     pub restore_script: Option<String>,
-    /// The script that makes its backup, on the first member's host. Without it, detsim saves a
-    /// snapshot.
+    /// The backup script, which runs on the first member's host. Without one, detsim saves a
+    /// snapshot itself.
     pub backup_script: Option<String>,
     /// The absolute path at which the scripts keep backups. It is copied to all members.
     pub backup_dir: String,
-    /// The name of the snapshot, if no script makes it.
+    /// The file name of the snapshot that detsim saves if there is no backup script.
     pub backup_name: String,
-    /// What the operator types when a script asks. If it is empty, that is yes, or y.
+    /// What the operator types when a script asks a question. If the list is empty, detsim guesses
+    /// `yes` or `y`.
     pub answer: Vec<String>,
 }
 
@@ -39,7 +40,8 @@ impl Runbook {
     /// The default of `backup_name`.
     pub const BACKUP_NAME: &str = "snapshot.db";
 
-    /// The guess that scripts rest on, if their hosts cannot be simulated.
+    /// Returns a guess if the members run in containers. The sandbox cannot simulate those hosts,
+    /// so the scripts run beside a systemd unit instead.
     pub(super) fn guess(&self, deployment: &Deployment) -> Option<Guess> {
         let launcher = &deployment.members[0].launcher;
         let is_foreign = matches!(
@@ -59,7 +61,8 @@ impl Runbook {
         format!("{}/{}", self.backup_dir, self.backup_name)
     }
 
-    /// What the operator is taken to answer, if the restore script asks and the user has not said.
+    /// Guesses what the restore script wants to hear. `None` if it asks no question, or if the user
+    /// has given `--answer`.
     pub(super) fn guessed_answer(&self) -> Option<&'static str> {
         let (_, words) =
             apps::split(self.restore_script.as_ref().filter(|_| self.answer.is_empty())?)?;
@@ -68,8 +71,9 @@ impl Runbook {
         ["yes", "YES"].into_iter().find(|answer| text[question..].contains(answer)).or(Some("y"))
     }
 
-    /// The `app` statements of the scripts, and of the operator who starts etcd after them. Those
-    /// of the restore come second: `enumerate` arms a crash point where its script is declared.
+    /// Returns the `app` statements of the scripts, and of the operator who starts etcd after them.
+    /// The restore scripts are in the second list. They are declared later in the scenario, because
+    /// `enumerate` arms a crash point at the line that declares its script.
     pub(super) fn apps(&self, deployment: &Deployment) -> [Vec<String>; 2] {
         let mut restores = Vec::new();
         let names = deployment.names();

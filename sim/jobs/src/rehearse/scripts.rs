@@ -15,15 +15,15 @@ const UNSERVED: [&str; 12] = [
 /// What the scripts of a run did.
 #[derive(Clone, Debug, Default)]
 pub struct Scripts {
-    /// The last command that restores a snapshot.
+    /// The last command that restored a snapshot, or tried to.
     restore: Option<ScriptCommand>,
     /// The command at which a script has failed.
     failed: Option<ScriptCommand>,
     /// A script has exited with an error.
     has_failed: bool,
-    /// The first sign that a script needs something which only the sandbox lacks.
+    /// The first sign that a script needs something that a real host has and the sandbox lacks.
     lack: Option<String>,
-    /// A member has started from what they restored, and whether with a raised revision.
+    /// Whether the restore bumped the revision. `None` if no member started from the restored data.
     is_bumped: Option<bool>,
 }
 
@@ -31,6 +31,7 @@ fn program(command: &ScriptCommand) -> &str {
     command.line.split(' ').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
 }
 
+/// Whether a line of a script's output suggests that the sandbox lacks a file or a program.
 fn is_lack(line: &str) -> bool {
     let line = line.to_lowercase();
     let has = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
@@ -110,7 +111,8 @@ impl Scripts {
             .map(|command| format!("`{}` failed: \"{}\".", command.line, command.error))
     }
 
-    /// Why a failure says nothing about the scripts, and what would settle it.
+    /// Returns a concern if the failure may be the sandbox's or the options' fault, and not the
+    /// scripts'. Its remedy says how to find out.
     pub fn excuse(&self, subject: &Subject<'_>) -> Option<Concern> {
         let runbook = subject.runbook;
         let lacks_snapshot = runbook.backup_script.is_none()
@@ -151,7 +153,7 @@ impl Scripts {
         Some(Concern::manual(why, action))
     }
 
-    /// What to change in the scripts.
+    /// Says what to change in the scripts, if anything.
     pub fn concern(&self, subject: &Subject<'_>, has_passed: bool) -> Option<Concern> {
         let (why, title) = match &self.restore {
             _ if has_passed && (self.is_bumped != Some(false) || !subject.can_bump()) => {

@@ -1,8 +1,8 @@
 //! Finds the settings that have no effect on a release, and what replaces them.
 //!
-//! The binary itself is asked which flags it has, so a patched one is judged correctly. No release
-//! says which keys of a configuration file it knows; those are taken from detcd, whose tests
-//! compare them with each release.
+//! detsim asks the binary itself which flags it has, so that the result is right for a patched
+//! binary too. No release of etcd lists the keys of its configuration file. Those come from detcd,
+//! whose tests compare them with each release.
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Effect, TABLE, file_keys};
@@ -23,11 +23,11 @@ const NO_FLAGS: [&str; 3] = ["ETCD_VERIFY", "ETCD_UNSUPPORTED_ARCH", "ETCD_CLIEN
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ineffective {
     pub setting: Setting,
-    /// What becomes of it, as the rest of a sentence about it.
+    /// What happens to the setting, as the rest of a sentence that begins with its name.
     pub fate: String,
-    /// The server exits because of it.
+    /// Whether the server exits because of the setting.
     pub is_fatal: bool,
-    /// The flag that the server has in its place, with its value.
+    /// The flag that replaces the setting on this server, with its value.
     pub successor: Option<(String, String)>,
 }
 
@@ -89,7 +89,8 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
 }
 
 fn has(server: &Server, flag: &str, value: &str) -> bool {
-    // A server that cannot be run fails the first step.
+    // If the server cannot be run, the step `first-start` reports that. Assume that the flag
+    // exists.
     server.has_flag(flag, value).unwrap_or(true)
 }
 
@@ -100,10 +101,10 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
         _ => CompatVersion::V3_7,
     });
     let is_ours = |flag: &str| TABLE.iter().any(|it| it.name == flag);
-    // Go prefers the field whose case matches too.
+    // Go matches keys without regard to case, but prefers an exact match.
     let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
     match alike.min_by_key(|key| key.path != setting.name).map(|it| it.effect) {
-        // An older patch may lack it.
+        // An older patch release may lack the flag, so ask the binary.
         Some(Effect::Sets(flag)) => !is_ours(flag) || has(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,
         None => {
@@ -112,7 +113,8 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
     }
 }
 
-/// Why a flag that the server knows does nothing with the member's other settings.
+/// Says why a flag that the server knows has no effect with the member's other settings. `None` if
+/// it has an effect.
 fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     let is_of_tls = |name: &str| {
         ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(&name)
@@ -141,7 +143,7 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     }
 }
 
-/// The flag or feature gate under which a server has a setting of another release.
+/// Finds the flag or feature gate that replaces a flag of another release on this server.
 fn successor(server: &Server, flag: &str, value: &str) -> Option<(String, String)> {
     let flags = vec![(flag.to_owned(), value.to_owned())];
     let launch = Launch { flags, is_translated: true, ..Launch::default() };
@@ -149,7 +151,7 @@ fn successor(server: &Server, flag: &str, value: &str) -> Option<(String, String
     translated.pop().filter(|(name, _)| name != flag && translated.is_empty())
 }
 
-/// The flag of which a name is a misspelling.
+/// Finds the flag that a misspelt name probably means. Dangerous flags are never suggested.
 fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
     let flag = nearest(name, TABLE.iter().map(|flag| flag.name))
         .filter(|_| !is_flag(name) && !name.starts_with('.'))?;
@@ -195,7 +197,7 @@ fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
     edits
 }
 
-/// The deployment with settings that both servers take.
+/// Returns the deployment with only settings that both servers accept.
 pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
     let mut lost = lost_in_upgrade(deployment, servers);
     for setting in &mut lost {
@@ -205,7 +207,7 @@ pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
     deployment.with(|member| edits.iter().for_each(|edit| member.apply(edit)))
 }
 
-/// What to do about the settings without an effect, before the upgrade or after it.
+/// The concerns about settings that have no effect, either now or after the upgrade.
 pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     let lost = lost_in_upgrade(deployment, servers)
         .into_iter()
@@ -219,7 +221,8 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
             remedy: remedy.clone(),
         }));
     };
-    // Renaming keeps a value that was withheld.
+    // A misspelt name is fixed by replacing only the name, which also works if detsim has hidden
+    // the value as a secret.
     for ineffective in all.extract_if(.., |ineffective| {
         ineffective.successor.is_some() && !is_flag(&ineffective.setting.flag())
     }) {
@@ -230,7 +233,8 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
             &Remedy::new(format!("Rename {name} to {meant}."), [place.replace(name, &meant)]),
         );
     }
-    // A patch would turn these off until the upgrade.
+    // The current release lacks the successors of these settings, so a patch would turn them off
+    // until the upgrade.
     let is_early = |ineffective: &mut Ineffective| {
         ineffective.successor.as_ref().is_some_and(|(flag, value)| !has(&servers[0], flag, value))
     };
@@ -240,7 +244,8 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     remedy.procedure =
         replacements(deployment, &early).iter().filter_map(|edit| edit.words(deployment)).collect();
     add(&early, &remedy);
-    // Removing any other would only hide that it does not do what was meant.
+    // Only settings that are fatal or have a successor are patched. Removing any other would only
+    // hide that it does not do what the user meant.
     let (replaced, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|it| it.is_fatal || it.successor.is_some());
     let mut remedy = Remedy::new(

@@ -1,4 +1,5 @@
-//! The steps of a rehearsal: whether each applies, what it runs on, and which guesses it hangs on.
+//! The steps of a rehearsal: whether each step applies, which data it runs on, and which guesses it
+//! depends on.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use super::settings;
 
 /// A larger backup is used only in the steps that depend on data.
 const SMALL_BACKUP_MAX: u64 = 8 << 20;
-/// A larger one is restored on one member, since each member needs its size in memory.
+/// A larger backup is restored on only one member, because each member needs the backup's size in
+/// memory.
 const SHARED_BACKUP_MAX: u64 = 128 << 20;
 /// The quota in the step `quota`, which is far quicker to fill than a real one.
 pub const SMALL_QUOTA: u64 = 2 << 20;
@@ -32,7 +34,7 @@ macro_rules! steps {
             pub const ALL: &[Step] = &[$(Step::$step,)*];
             pub const NAMES: &[&str] = &[$($name,)*];
 
-            /// What is done in it.
+            /// A description of the step for the report.
             pub fn story(self) -> String {
                 [$($story,)*][self as usize].to_owned()
             }
@@ -91,20 +93,22 @@ steps! {
         on all members.",
 }
 
-/// What is rehearsed.
+/// One version of the user's cluster, with everything that its steps need to know.
 #[derive(Clone, Copy)]
 pub struct Subject<'a> {
     pub deployment: &'a Deployment,
-    /// The release that runs today, and the one to upgrade to. There is none if nothing is run.
+    /// The current release, and the release to upgrade to if there is one. The list is empty for
+    /// `--dry-run`.
     pub servers: &'a [Server],
-    /// The index of the one that runs with `deployment`.
+    /// The index in `servers` of the release that runs with `deployment`.
     pub server: usize,
-    /// The cluster that is to get the files of `deployment`, if any. It runs the first server.
+    /// The running cluster that is to get the files of `deployment`, if any. It runs the first
+    /// server.
     pub running: Option<&'a Subject<'a>>,
     pub backup: Option<&'a Backup>,
     pub runbook: &'a Runbook,
     pub conditions: &'a Conditions,
-    /// Steps begin with the step `ageing`. They cannot if that fails.
+    /// Whether the steps begin with an aged cluster. It is false if the step `ageing` has failed.
     pub is_aged: bool,
 }
 
@@ -129,7 +133,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// A setting that is a number, or its default.
+/// The value of a numeric flag. If the flag is missing, zero or not a number, this returns
+/// `default`.
 pub fn number(member: &Member, flag: &str, default: u64) -> u64 {
     member
         .get(flag)
@@ -143,7 +148,7 @@ impl Step {
         Step::NAMES[self as usize]
     }
 
-    /// Whether its verdict can depend on a guess about a topic.
+    /// Whether the step's verdict can depend on a guess about this topic.
     pub fn hangs_on(self, topic: Topic) -> bool {
         use Step::*;
         match topic {
@@ -168,12 +173,13 @@ impl Step {
         matches!(self, Step::SlowDisk | Step::Partition)
     }
 
-    /// Whether it takes a running cluster to other files or to another release.
+    /// Whether the step moves a running cluster to other files or to another release.
     pub fn is_change(self) -> bool {
         (Step::RestartsOnly..=Step::Downgrade).contains(&self)
     }
 
-    /// How its members end before they are started again, if the launcher then decides on the data.
+    /// How the step stops members before it starts them again. `None` unless the data's survival
+    /// then depends on the launcher, as with an `emptyDir` volume.
     pub fn loss(self) -> Option<Loss> {
         match self {
             Step::Crash | Step::Expiry => Some(Loss::Crash),
@@ -184,7 +190,7 @@ impl Step {
     }
 }
 
-/// An end of a member that may cost it its data.
+/// A way of stopping a member that may lose its data, depending on where the data is stored.
 #[derive(Clone, Copy)]
 pub enum Loss {
     Crash,
@@ -193,7 +199,8 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// Why a member loses its data directory by it, if it does.
+    /// Says why the member loses its data directory when it is stopped in this way. `None` if the
+    /// data survives.
     pub fn of(self, member: &Member) -> Option<&'static str> {
         let volatile = member.volatile.as_ref()?;
         let is_lost = match self {
@@ -206,7 +213,7 @@ impl Loss {
 }
 
 impl<'a> Subject<'a> {
-    /// What the cluster runs with at the beginning of a step, and what the step changes that to.
+    /// The cluster's version at the beginning of a step, and its version at the end.
     pub fn versions(&self, step: Step) -> [Version<'a>; 2] {
         let own = Version { deployment: self.deployment, server: self.server };
         let is_upgrade = self.server + 1 < self.servers.len();
@@ -228,7 +235,7 @@ impl<'a> Subject<'a> {
         Change::planned(old, new)
     }
 
-    /// Whether a step begins with the step `ageing`.
+    /// Whether a step begins with an aged cluster.
     pub fn has_past(&self, step: Step) -> bool {
         self.running.filter(|_| step.is_change()).unwrap_or(self).is_aged
     }
@@ -237,26 +244,28 @@ impl<'a> Subject<'a> {
         &self.servers[self.server]
     }
 
-    /// The release that runs with these files, and the one to upgrade to with them.
+    /// The release that runs with these files, followed by the release to upgrade to if that
+    /// upgrade is still ahead.
     pub fn releases(&self) -> &'a [Server] {
         &self.servers[self.server.min(self.servers.len())..]
     }
 
-    /// The minor version that `etcdctl downgrade` must announce between two servers, if any.
+    /// The minor version for `etcdctl downgrade enable`, if going from the server `from` to the
+    /// server `to` is a downgrade.
     pub fn downgrade_target(&self, from: usize, to: usize) -> Option<u32> {
         let [from, to] = [from, to].map(|it| Some(self.servers.get(it)?.release?.minor));
         to.filter(|_| to < from)
     }
 
-    /// Whether `--max-outage` applies to a step. In the others, the cluster is lost or an operator
-    /// stops it.
+    /// Whether `--max-outage` applies to a step. It does not apply if the cluster is lost, or if an
+    /// operator stops it.
     pub fn limits_outages(&self, step: Step) -> bool {
         use Step::*;
         let is_down = matches!(step, SecondCluster | LostQuorum | Restore | Backup | Runbook);
         !(is_down || step == DiskLoss && self.size() > 2)
     }
 
-    /// The least time in which a full database is read or written.
+    /// The shortest time in which the disk can read or write a database that fills the quota.
     pub fn time_to_copy(&self) -> Duration {
         let quota = quota(&self.deployment.understood[0]);
         Duration::from_millis(quota.saturating_mul(1_000) / self.conditions.bandwidth())
@@ -276,7 +285,7 @@ impl<'a> Subject<'a> {
         self.server().release.is_some_and(|release| (release.minor, release.patch) < (minor, patch))
     }
 
-    /// Why a step does not apply, if it does not.
+    /// Says why a step does not apply to this cluster. `None` if it applies.
     pub fn why_skipped(&self, step: Step) -> Option<&'static str> {
         Some(match step {
             Step::RollingRestart
@@ -337,10 +346,11 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// A deployment as a step runs it: with one member, if there is much data.
+    /// Returns the deployment as a step runs it. With a large backup, it has only one member.
     pub fn reduced(&self, step: Step, deployment: &Deployment) -> Deployment {
         let mut deployment = match step {
-            // The way back begins where the upgrade has succeeded.
+            // A rollback or downgrade begins after a successful upgrade, so its settings must work
+            // with both releases.
             Step::Rollback | Step::Downgrade => settings::upgradable(deployment, self.releases()),
             _ => deployment.clone(),
         };
@@ -398,7 +408,7 @@ impl<'a> Subject<'a> {
             .is_none_or(|it| tool::restore_arguments(it, "".as_ref(), &restore).is_ok())
     }
 
-    /// How a step's cluster differs from the user's, as a sentence.
+    /// A sentence on how a step's simulated cluster differs from the user's, if it does.
     pub fn change(&self, step: Step) -> Option<String> {
         Some(match step {
             Step::FirstStart if self.deployment.is_bootstrapped_otherwise() => {

@@ -1,4 +1,5 @@
-//! Describes the cluster as it was understood, with the origin of each setting.
+//! Describes the cluster as detsim has understood the user's files, with the origin of each
+//! setting.
 
 use detsim_deployment::{Deployment, Member, Origin, Topic};
 use detsim_record::words::counted;
@@ -7,7 +8,7 @@ use detsim_reports::rehearsal::{Cluster, KnownSetting, MemberSettings};
 use super::conditions::Conditions;
 use super::decisions::merge;
 
-/// The settings that are shown even if no file has them.
+/// The settings that are shown even if no file sets them.
 const ALWAYS: [&str; 5] =
     ["name", "initial-advertise-peer-urls", "advertise-client-urls", "data-dir", "initial-cluster"];
 

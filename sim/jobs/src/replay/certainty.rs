@@ -1,5 +1,5 @@
-//! Finds when a failure became inevitable. It repeats the run with
-//! new random choices from different moments on, and counts how many repeats still fail.
+//! Finds when a failure became inevitable. It runs branches, which repeat the run up to some moment
+//! and make new random choices from there on, and counts how many of them still fail.
 
 use std::time::Duration;
 

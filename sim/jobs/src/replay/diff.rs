@@ -15,28 +15,30 @@ use super::{Source, is_record, read_record};
 struct Run {
     name: String,
     record: RunRecord,
-    /// Its trace; empty if it was loaded.
+    /// The run's trace. It is empty if the run was loaded from a record.
     trace: Vec<String>,
 }
 
 /// The result of [`diff`].
 #[derive(Debug)]
 pub struct Difference {
-    /// What to call the two runs.
+    /// The names under which the two runs are shown.
     pub names: [String; 2],
-    /// Their records.
+    /// The records of the two runs.
     pub records: [RunRecord; 2],
-    /// The number of the first internal event that differs, and what that is in each run. It is
-    /// `None` if they are equal, or if a run was loaded and so has no trace.
+    /// The number of the first internal event that differs, with a description of that event in
+    /// each run. `None` if the traces are equal, or if a run was loaded from a record and so has no
+    /// trace.
     pub first_event: Option<(u64, [String; 2])>,
 }
 
-/// Compares a run with an `other` one, or with itself. The second run lacks the statements that
-/// contain one of the texts in `without`.
+/// Compares a run with an `other` run, or with a second run of the same scenario. The second run
+/// lacks the statements that contain one of the texts in `without`.
 ///
 /// # Errors
 ///
-/// If a run cannot be found or read, its world is not deterministic, or no line has a text.
+/// If a run cannot be found or read, its world is not deterministic, or no statement contains one
+/// of the texts.
 pub fn diff(
     context: &Context,
     source: &Source,
@@ -68,7 +70,8 @@ pub fn diff(
     })
 }
 
-/// The time, member and kind of a line of a trace, whose content is for those who debug a member.
+/// Shortens a line of a trace to its time, its member and the kind of event. The rest of the line
+/// is useful only for debugging the server.
 fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let mut parts = line.trim_start().splitn(3, ' ');
     let time = parts.next()?;
@@ -80,7 +83,7 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
         return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
     };
     let Some((direction @ ("<" | ">"), event)) = rest.split_once(' ') else {
-        // What the kernel saw of it, or a real server.
+        // The line is from the simulation's kernel or from a real server, so it has no direction.
         return Some(format!("{time} s  {}: {}", member.0, rest.split(" {").next()?));
     };
     let mut kind = String::new();

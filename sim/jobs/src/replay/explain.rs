@@ -11,9 +11,10 @@ use super::{Source, certainty, find, is_record, read_record};
 /// The result of [`explain`].
 #[derive(Debug)]
 pub struct Explained {
-    /// The run, with the moment at which its failure became certain if that was asked for.
+    /// The run's record. With a `certainty` budget, it also says when the failure became
+    /// inevitable.
     pub record: RunRecord,
-    /// Its HTML report.
+    /// The path of the HTML report.
     pub file: PathBuf,
 }
 

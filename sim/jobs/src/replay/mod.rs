@@ -27,12 +27,13 @@ use crate::nightly;
 pub use crate::source::Source;
 use crate::source::{find, is_record, read_record};
 
-/// What to do beside the replay.
+/// The options of a replay.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// An archive of nights, with whose run of the same scenario and seed the replay is compared.
+    /// An archive of nightly runs. The replay is compared with the archived run of the same
+    /// scenario and seed.
     pub archive: Option<PathBuf>,
-    /// Whether the result has a line for each event.
+    /// Whether to keep the trace, which has a line for each event.
     pub keeps_trace: bool,
     /// Where to save the run as a bundle.
     pub bundle: Option<PathBuf>,
@@ -43,15 +44,15 @@ pub struct Options {
 /// The result of [`replay()`].
 #[derive(Debug)]
 pub struct Replayed {
-    /// What has happened, and the verdict.
+    /// The record of the replay, with its verdict.
     pub record: RunRecord,
-    /// A line for each event, if that was asked for.
+    /// The trace, with a line for each event. It is empty unless [`Options::keeps_trace`] is set.
     pub trace: Vec<String>,
-    /// The command that replays it again.
+    /// The command that repeats this replay.
     pub command: String,
-    /// A sentence on how it compares with the recorded run, if there is anything to say.
+    /// A sentence on how the replay compares with the recorded run, if there is anything to say.
     pub comparison: Option<String>,
-    /// Its scenario and world, with which `detsim_campaign::inside` can look inside it.
+    /// The scenario and the world, with which `detsim_campaign::inside` can inspect the run.
     pub named: Named,
 }
 
@@ -95,7 +96,8 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     Ok(Replayed { record, trace, command, comparison, named })
 }
 
-/// Does the run, unless a signal arrives. Its world can then still remove its files.
+/// Does the run and shows its progress. A signal abandons the run instead of ending the process, so
+/// that the world can still remove its files.
 fn run_with_progress(
     context: &Context,
     job: &Job<'_>,
@@ -109,8 +111,9 @@ fn run_with_progress(
     done.ok_or_else(|| Usage("interrupted: the run was abandoned".to_owned()))
 }
 
-/// Keeps a replay with real servers that found something, for their logs, and because in real time
-/// the next one would be another run. Tells the monitor where it is.
+/// Saves a replay that had real servers and a finding, and tells the monitor where it is. The
+/// servers' logs would otherwise be lost, and in real time the next replay would be a different
+/// run.
 fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(), Usage> {
     let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
     if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
@@ -123,7 +126,8 @@ fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(
     Ok(())
 }
 
-/// Finds the archive's run of what the user names, and has the replay hash what that has hashed.
+/// Finds the archived run of the named scenario and seed. If that run's trace hash covered the
+/// servers' memory, the replay is set up to cover it too.
 fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Original, Usage> {
     named.choice.require_deterministic("--archive")?;
     let (night, result) =
@@ -143,7 +147,8 @@ fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Origi
     Ok(Original::of_night(night, run))
 }
 
-/// Says so before the run if it was recorded with another simulation version.
+/// Warns if the run was recorded with another simulation version, because the replay may then
+/// differ.
 fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<&Original>) {
     let (recorder, seed) = match original {
         Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
@@ -156,8 +161,9 @@ fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<
     }
 }
 
-/// Compares a replay with its original, and returns what to say of that. A replay that passes as
-/// another run becomes undecided, because it has not shown that the failure is gone.
+/// Compares a replay with the original run, and returns a sentence for the user. If the replay
+/// passes but is a different run, it becomes undecided, because it has not shown that the failure
+/// is gone.
 fn compare(
     context: &Context,
     Named { loaded, choice, .. }: &Named,
@@ -183,7 +189,7 @@ fn compare(
         }
     };
     let difference = difference + &cause.unwrap_or_default();
-    // Whoever names another release, world or seed asks for another run.
+    // A user who names another release, world or seed expects a different run.
     let Context { world, server, .. } = context;
     // A plan of the loop world names no world.
     let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;

@@ -1,16 +1,16 @@
-//! What is known of the run that a replay should repeat, and whether it has done so.
+//! The earlier run that a replay should repeat, and the comparison with it.
 
 use detsim_record::{Build, RunRecord, Verdict};
 use detsim_results::nights::Night;
 use detsim_results::run_summary::RunSummary;
 
-/// An earlier run, from its record or from the archive of nights.
+/// An earlier run, from its record or from the archive of nightly runs.
 pub struct Original {
     pub run: RunSummary,
     pub recorded_by: Option<Build>,
-    /// The number of its night, if it is from the archive.
+    /// The number of the nightly run, if the run is from the archive.
     night: Option<u64>,
-    /// The digest of the binary that ran it.
+    /// The digest of the detsim binary that did the run.
     binary: String,
 }
 
@@ -25,7 +25,7 @@ impl Original {
         Original { run, recorded_by, night: Some(number), binary }
     }
 
-    /// Says that a replay differs from it, if it does.
+    /// Returns a sentence if the replay differs from this run.
     pub fn difference(&self, replay: &RunRecord) -> Option<String> {
         // Another build's checkers may judge the same events differently.
         let has_lost_findings = replay.verdict == Verdict::Passed && !self.run.signature.is_empty();
@@ -39,14 +39,15 @@ impl Original {
         };
         let result = self.result();
         let difference = format!("this run differs from the one that {build} recorded as {result}");
-        // The night may have had other servers or options, which its command shows.
+        // The nightly run may have had other servers or options, which its command shows.
         Some(match self.night {
             Some(night) => format!("{difference} in nightly run {night} (`{}`)", self.run.command),
             None => difference,
         })
     }
 
-    /// What to say of a replay with the same events, if the user has asked for a night's run.
+    /// Returns a sentence on a replay that had the same events as this run. `None` unless this run
+    /// is from the archive.
     pub fn confirmation(&self, replay: &RunRecord) -> Option<String> {
         let original = format!("the run that nightly run {} recorded as {}", self.night?, self.result());
         let replay = RunSummary::of(replay);
@@ -58,7 +59,7 @@ impl Original {
         })
     }
 
-    /// Its verdict, with the name of its failure if it has one.
+    /// The run's verdict, followed by the name of its failure if it has one.
     fn result(&self) -> String {
         format!("{} {}", self.run.verdict.name(), self.run.signature).trim_end().to_owned()
     }

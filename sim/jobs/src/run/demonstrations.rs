@@ -1,5 +1,6 @@
-//! Scenarios that demonstrate a failure with `expect finding`. They pass when the failure occurs,
-//! and `passed` alone would hide it. Each therefore gets an HTML report and a paragraph.
+//! Scenarios that demonstrate a violation with `expect finding`. They pass when the violation
+//! occurs, so the verdict `passed` alone would hide it. Each therefore gets an HTML report and a
+//! paragraph in the output.
 
 use detsim_campaign::Loaded;
 use detsim_record::RunRecord;
@@ -8,15 +9,15 @@ use detsim_record::diagnosis::Diagnosis;
 /// A run that has passed by causing the violation which its scenario expects.
 #[derive(Clone, Debug)]
 pub struct Demonstration {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
     /// The checker and the rule of the violation.
     pub signature: String,
-    /// What has happened.
+    /// A sentence that describes the violation.
     pub sentence: String,
-    /// The path of its HTML report within the job's directory.
+    /// The path of the run's HTML report, relative to the job's directory.
     pub html_report: String,
-    /// The command that replays it.
+    /// The command that replays the run.
     pub command: String,
 }
 

@@ -16,22 +16,24 @@ use crate::repeat::{hash, repeat};
 /// How two runs of one scenario and seed compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compared {
-    /// They have this trace hash, or `none` if they were skipped.
+    /// Both runs have this trace hash. It is `none` if they were skipped.
     Equal(String),
-    /// They have these trace hashes. The run's explanation shows the first event that differs.
+    /// The runs have these different trace hashes. The explanation in the run's summary shows the
+    /// first event that differs.
     Differ([String; 2]),
-    /// One of them could not be done. The run's explanation says why.
+    /// One of the runs could not be done. The explanation in the run's summary says why.
     Broken,
 }
 
 /// The result of [`check_determinism`].
 #[derive(Debug)]
 pub struct Repeated {
-    /// A summary of each run. One that did not repeat itself is a harness error.
+    /// A summary of each run. A run that differed from its repetition has the verdict of a harness
+    /// error.
     pub runs: Vec<RunSummary>,
-    /// How many of them had identical events.
+    /// How many runs had the same events when they were repeated.
     pub equal: usize,
-    /// That of the worst run.
+    /// The exit code of the worst run.
     pub exit_code: u8,
 }
 
@@ -80,7 +82,8 @@ pub fn check_determinism(
     Ok(Repeated { runs, equal, exit_code: campaign.finish(worst.exit_code()).exit_code })
 }
 
-/// The run if it repeats itself, and otherwise what has gone wrong.
+/// Does a run twice. Returns its summary if the trace hashes are equal, and otherwise what went
+/// wrong.
 fn compare(
     context: &Context,
     job: &Job<'_>,

@@ -27,7 +27,8 @@ const DEFAULT_BUDGET: Duration = Duration::from_secs(60);
 /// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Names, groups or files of scenarios. If it is empty, all run but those with planted defects.
+    /// Names, groups or files of scenarios. An empty list selects all scenarios except those with
+    /// planted bugs.
     pub scenarios: Vec<String>,
     /// The seeds. Without seeds or a budget, the first five run for up to a minute.
     pub seeds: Option<Seeds>,
@@ -35,7 +36,8 @@ pub struct Options {
     pub budget: Option<Duration>,
     /// For how long each kind of failure is shrunk.
     pub shrink: Duration,
-    /// These are a few runs for a newcomer to look at. Each gets a report, even if it passes.
+    /// Whether these are the introductory runs of `detsim` without a command. Each then gets an
+    /// HTML report, even if it passes.
     pub is_tour: bool,
 }
 
@@ -55,7 +57,7 @@ struct Selection {
     seeds: Seeds,
     budget: Option<Duration>,
     choice: Choice,
-    /// How many scenarios were left out because they plant defects.
+    /// How many scenarios were left out because they have planted bugs.
     planted: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Collects the runs of scenarios, saves those that are worth a look, and writes their index.
+//! Collects the runs of `detsim run`, saves those that failed or demonstrate a violation, and
+//! writes their index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ pub struct Runs {
     pub demonstrations: BTreeMap<String, Demonstration>,
     /// The outcomes of requests that have occurred.
     pub requested: Reached,
-    /// How many scenarios were left out because they plant defects.
+    /// How many scenarios were left out because they have planted bugs.
     pub planted: usize,
     /// Whether time limited the number of seeds.
     pub had_budget: bool,
@@ -51,14 +52,14 @@ impl Runs {
         self.counts().len() > summary::ROWS_MAX
     }
 
-    /// The requests to hold against those that have occurred. That is meaningful only across many
-    /// scenarios.
+    /// The table of all possible requests and outcomes, with which `requested` is compared. It is
+    /// empty for few scenarios, because nobody expects those to cover every request.
     pub fn requests(&self) -> Table<'static> {
         if self.is_long() { request_table() } else { Table::default() }
     }
 }
 
-/// The runs so far.
+/// Collects the runs as they finish.
 pub(super) struct Collector<'a> {
     context: &'a Context,
     options: &'a Options,

@@ -1,7 +1,7 @@
-//! Judges a patched etcd against its base, the same build without the patch.
+//! Compares a patched etcd with its base, which is the same build without the patch.
 //!
 //! Two binaries schedule their threads differently, so one seed gives two different runs. A failure
-//! is therefore put down to the patch only if the base has it with none of several seeds.
+//! is therefore blamed on the patch only if the base shows it with none of several seeds.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,10 @@ use detsim::run::Options;
 use detsim_campaign::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 
-/// A known defect must show again with the first number of so many other seeds on the patched
-/// build.
+/// A known bug must appear again on the patched build with `REPEATS.0` of `REPEATS.1` other seeds.
 const REPEATS: (usize, u64) = (2, 5);
-/// The base gets so many seeds to show a failure. A known defect that is equally likely on both
-/// builds is then blamed on the patch in at most one of 100 comparisons.
+/// The number of seeds with which the base may show a failure. A known bug that is equally likely
+/// on both builds is then blamed on the patch in at most one of 100 comparisons.
 const SEEDS: u64 = 20;
 
 /// The build without the patch.
@@ -35,8 +34,8 @@ impl Base {
         Ok(Base { choice })
     }
 
-    /// If only the patched build shows a known defect that a run has accepted: a sentence that says
-    /// so, and the scenario that does not accept it.
+    /// Checks whether a known bug that `run` has accepted appears only on the patched build. If so,
+    /// returns a sentence that says this, and a copy of the scenario that does not accept the bug.
     pub fn regression(
         &self,
         patched: &Choice,
@@ -57,7 +56,8 @@ impl Base {
                     && !others(&self.choice, scenario, run.seed, SEEDS).any(|it| shows(&it))
                     && !interrupt::is_requested()
             })?;
-        // The plan says what the workloads avoid, so that this changes only the verdict.
+        // The plan already says which requests the workloads avoid, so the new option changes only
+        // the verdict and not the run.
         let plan = Loaded::read(&scenario.name, &run.plan, scenario.registry).ok()?.script;
         let options = Options::of(&plan, run.seed);
         let names = Vec::from_iter(options.reproduced().chain([name.as_str()])).join(",");
@@ -70,7 +70,7 @@ impl Base {
     }
 }
 
-/// The runs of a scenario with the seeds that follow one.
+/// Runs a scenario lazily with the `count` seeds that follow `seed`.
 fn others(
     choice: &Choice,
     scenario: &Loaded,

@@ -18,11 +18,11 @@ pub const NAME: &str = "coverage.json";
 /// How a sweep treats the code of an etcd binary in the sandbox.
 #[derive(Clone, Debug, Default)]
 pub struct CodeOptions {
-    /// A unified diff with which the server was built. The report lists the lines that it changes
-    /// or guards, and that never ran.
+    /// A unified diff with which the server was built. The report lists the changed lines that
+    /// never ran, including the branches of changed conditions.
     pub diff: Option<PathBuf>,
-    /// The server without its patch: `etcd=PATH`. A known defect then fails a run if only the
-    /// patched server shows it.
+    /// The server without its patch: `etcd=PATH`. A known bug then fails a run if only the patched
+    /// server shows it.
     pub base: Option<String>,
     /// Whether the measurement of line coverage is off.
     pub no_coverage: bool,
@@ -33,14 +33,16 @@ pub struct Meter {
     coverage: Arc<Coverage>,
     /// The indices of the lines of a patch, ascending.
     changed: Option<Vec<usize>>,
-    /// The files of a diff that may change the server, but in none of those lines.
+    /// The files of the diff that may affect the server, but that match none of the binary's lines.
     unmatched: BTreeSet<String>,
     runs: AtomicU64,
 }
 
 impl Meter {
-    /// `None` unless the server is an etcd in the sandbox. It is an error to give a patch of
-    /// another. `entered` has the texts for which `has_entered` will be asked.
+    /// Creates a meter, or returns `None` unless the server is an etcd in the sandbox. `entered`
+    /// lists the name suffixes that will be passed to [`Meter::has_entered`].
+    ///
+    /// Fails if the options name a patch for a server that cannot be measured.
     pub(super) fn new(
         options: &CodeOptions,
         choice: &Choice,
@@ -83,8 +85,8 @@ impl Meter {
         &self.coverage.code.functions[self.coverage.code.lines[line].function].name
     }
 
-    /// Whether a run with these lines has entered the functions whose names end like this. `None`
-    /// if the server has none.
+    /// Whether a run that executed these `lines` entered a function whose name ends with `end`.
+    /// `None` if the server has no such function.
     pub(super) fn has_entered(&self, lines: &[usize], end: &str) -> Option<bool> {
         let exists = self.coverage.code.functions.iter().any(|it| it.name.ends_with(end));
         exists.then(|| lines.iter().any(|line| self.function(*line).ends_with(end)))
@@ -122,7 +124,8 @@ fn lines_where(code: &Code, is_changed: impl Fn(&Line) -> bool) -> Vec<usize> {
     (0..code.lines.len()).filter(|it| is_changed(&code.lines[*it])).collect()
 }
 
-/// All lines of the functions that another binary lacks, or has with other instructions.
+/// The indices of all lines in the functions that the `base` binary lacks, or has with different
+/// instructions.
 fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     let (_, program) = named(base).map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
     let old = Code::of(&program);
@@ -144,7 +147,7 @@ fn changed_by(
     let files = BTreeSet::from_iter(code.lines.iter().map(|it| &*it.file));
     let mut changed = BTreeSet::new();
     for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).in_file(diff)? {
-        // Import paths have a major version where etcd's repository mostly has none.
+        // Go's import paths contain `/v3/`, which most paths in etcd's repository do not.
         let end = format!("/{path}").replace("/v3/", "/");
         let meant = files.iter().filter(|it| it.replace("/v3/", "/").ends_with(&end));
         let file = meant.min_by_key(|it| it.len());
@@ -157,8 +160,9 @@ fn changed_by(
     Ok(changed.into_iter().collect())
 }
 
-/// The changed lines of each new file of a unified diff. Where lines were only removed, those are
-/// two on either side, since the nearest is often a brace.
+/// The changed line numbers of each file in a unified diff, as they are after the change. Where
+/// lines were only removed, the two lines on either side count as changed, because the nearest line
+/// is often just a brace.
 fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
     let mut files: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
     let mut path = "";
@@ -177,7 +181,7 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
             let start = start.and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < 1 << 31);
             next = Some(start.ok_or(format!("line {number} is not a valid hunk header"))?);
         } else if line == "-- " {
-            // The signature of `git format-patch`.
+            // This line begins the signature that `git format-patch` appends.
             next = None;
         } else if let Some(at) = &mut next {
             let changed = files.entry(path).or_default();

@@ -1,6 +1,7 @@
-//! Swarm testing, or the user's scenarios over many seeds. Each result is logged as
-//! it finishes. Failed runs are saved with record, report, plan and generated scenario. A sweep
-//! stops when its seeds or budget run out or it is interrupted, and can be resumed.
+//! A sweep runs a generated scenario for each seed, or the user's scenarios with many seeds. Each
+//! result is logged as soon as its run ends. A failed run is saved with its record, HTML report,
+//! plan and generated scenario. A sweep stops when its seeds or its time budget run out, or on a
+//! signal, and can be resumed.
 
 mod apps;
 mod base;
@@ -72,15 +73,15 @@ pub struct Options {
     pub budget: Option<Duration>,
     /// The part of the seeds that runs here.
     pub shard: Option<Shard>,
-    /// For how long a generated scenario injects faults. `None` leaves that to the world.
+    /// For how long a generated scenario injects faults. `None` means the world's default.
     pub faults: Option<Duration>,
-    /// The known defects of etcd that generated scenarios may trigger, separated by commas.
+    /// The known bugs of etcd that generated scenarios may trigger, separated by commas.
     pub reproduce: Option<String>,
     /// Line coverage, and the patch of the server.
     pub code: CodeOptions,
     /// For how long each kind of failure is shrunk.
     pub shrink: Duration,
-    /// Of 10,000 simulated runs, so many are repeated to check their determinism.
+    /// How many of 10,000 simulated runs are repeated to check their determinism.
     pub repeated_per_10k: u32,
     /// Whether to continue the latest sweep, or the one in the context's directory.
     pub resume: bool,
@@ -90,13 +91,13 @@ pub struct Options {
 
 /// The result of a sweep.
 pub struct Swept {
-    /// The runs, and what they have reached.
+    /// The runs, and the coverage goals that they reached.
     pub results: Results,
-    /// What they could have reached.
+    /// The coverage goals that runs could reach in this world.
     pub goals: CoverageGoals<'static>,
     /// A failed test case, if shards are missing or unfinished.
     pub incomplete: Option<RunSummary>,
-    /// The statistics, as `sweep.json` has them.
+    /// The statistics, which are also in `sweep.json`.
     pub json: String,
     /// The exit code and the directory.
     pub conclusion: Conclusion,
@@ -111,7 +112,7 @@ impl Options {
         self.budget.or(self.seeds().last.is_none().then_some(BUDGET))
     }
 
-    /// `seeds 1.., shard 3/8 for 10m`.
+    /// Describes the seeds and the budget, as in `seeds 1.., shard 3/8 for 10m`.
     fn extent(&self) -> String {
         let shard = self.shard.map(|shard| format!(", shard {shard}")).unwrap_or_default();
         let budget = self.budget().map(|budget| format!(" for {}", rough_duration(budget)));
@@ -136,8 +137,8 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
     Ok(recorder.conclude(&campaign))
 }
 
-/// Repeats the shortest run with each kind of warning, with that warning as a failure, and saves
-/// it. These runs do not count for the verdict of the sweep.
+/// For each kind of warning, repeats the shortest run that had it, treats the warning as a failure,
+/// and saves that run. These runs do not affect the verdict of the sweep.
 fn save_warnings(
     context: &Context,
     suite: &Suite,
@@ -165,7 +166,8 @@ fn save_warnings(
     saved
 }
 
-/// The scripts that a sweep would run. Of seeds without an end, only the first counts.
+/// Generates the scripts that a sweep would run. If the range of seeds has no end, only its first
+/// seed is used.
 ///
 /// # Errors
 ///
@@ -220,7 +222,7 @@ pub(crate) fn execute(
     context
         .monitor
         .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
-    // With `--resume`, the user grants the budget anew.
+    // With an explicit `--resume`, the sweep gets its whole time budget again.
     let spent = spent.filter(|_| !options.resume).unwrap_or_default();
     let campaign = Campaign::new(workers, directory, gate).resumable(key, spent);
     run(context, options, suite, &mut recorder, &campaign);
@@ -289,7 +291,7 @@ fn run(
     recorder.results.sort();
 }
 
-/// Both kinds of runs, in the order of their seeds.
+/// Interleaves the runs of named and generated scenarios, in the order of their seeds.
 fn in_turns<'a>(
     given: impl Iterator<Item = Job<'a>>,
     mut generated: impl Iterator<Item = u64>,
@@ -306,8 +308,8 @@ fn in_turns<'a>(
     })
 }
 
-/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
-/// `profile` is the file that stands for `--app`.
+/// Does one run of a sweep. In a simulated world, `check_per_10k` of 10,000 seeds run twice to
+/// check their determinism. `profile` is the saved profile of `--app`, which replay commands name.
 fn sweep_one(
     context: &Context,
     task: &Task<'_>,
@@ -315,7 +317,8 @@ fn sweep_one(
     profile: Option<&str>,
     check_per_10k: u32,
 ) -> (SeedResult, RunRecord) {
-    // A saved scenario must fail without the options of the sweep.
+    // The criteria are written into the saved scenario, so that it fails without the sweep's
+    // options.
     let text = |scenario: &Loaded| {
         suite.choice.of(&scenario.name).criteria.apply(&scenario.script).to_string()
     };
@@ -360,7 +363,8 @@ fn sweep_one(
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
     let mut summary = summary(job.scenario, &record);
-    // A seed alone gives a generated scenario only as it is by default.
+    // `replay swarm --seed N` generates the scenario with default options. If this sweep has
+    // others, the command stays empty, and the recorder later points it at the saved scenario.
     let is_altered = regression.is_some()
         || !record.history.apps.is_empty()
         || suite.swarm.reproduce.is_some()
@@ -383,8 +387,9 @@ fn sweep_one(
     (swept, record)
 }
 
-/// The summary of a run. A night can mute a failure of the user's scenario, so this also says which
-/// statements have failed, and which were left unchecked.
+/// Summarizes a run. For a user's scenario, the summary also says which expectations failed, and
+/// whether the rest of the scenario was skipped. A nightly run needs that, so that a muted failure
+/// does not hide a new one.
 pub(crate) fn summary(scenario: &Loaded, record: &RunRecord) -> RunSummary {
     let mut summary = RunSummary::of(record);
     if matches!(scenario.form, Form::Fixed) && record.verdict >= Verdict::Unmet {
@@ -396,7 +401,8 @@ pub(crate) fn summary(scenario: &Loaded, record: &RunRecord) -> RunSummary {
     summary
 }
 
-/// Whether a run has reached what a profile exists for. `None` if the world does not show that.
+/// Whether a run reached the function or the coverage goal that its profile aims at. `None` if this
+/// world cannot observe that.
 fn has_reached(
     subject: &Subject,
     suite: &Suite,
@@ -414,7 +420,7 @@ fn has_reached(
     by_function().or_else(by_goal)
 }
 
-/// All that runs could reach in a world.
+/// The coverage goals, states, requests and rules that runs can reach in a world.
 fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     let visible = |(name, meaning, needs): (_, _, &[Capability])| {
         needs.iter().all(|need| world.has(*need)).then_some(CoverageGoal { name, meaning })
@@ -439,7 +445,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     }
 }
 
-/// Repeats a run. A different trace is a harness error.
+/// Repeats a run, and adds a harness error to its record if the trace hash differs.
 fn compare(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Choice) {
     let explanation = match repeat(context, job, choice, Keep::Nothing) {
         Ok((again, _)) if again.trace_hash == record.trace_hash => return,

@@ -19,14 +19,14 @@ use super::state::{Head, StateFile};
 use super::{NAME, Swept, code, coverage};
 use crate::cases::own_case;
 
-/// Of the runs of a scenario that fail alike, so many are saved, and then only shorter ones. One
-/// that fails with every seed would fill the disk in a night.
+/// After this many runs of one scenario with the same failure, only shorter runs are saved. A
+/// scenario that fails with every seed would otherwise fill the disk overnight.
 const SAVED_MAX: u32 = 100;
 
 /// A sweep's results.
 pub struct SweepRecorder {
     state: StateFile,
-    /// What is swept.
+    /// The options and scenarios of the sweep.
     pub head: Head,
     /// The output directory.
     pub directory: Arc<OutputDirectory>,
@@ -95,7 +95,7 @@ impl SweepRecorder {
         }
     }
 
-    /// All that the runs could reach in their world.
+    /// The coverage goals that the runs could reach in their world.
     pub fn coverage(&self) -> CoverageGoals<'static> {
         let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
         let left_out = self.head.left_out.clone();
@@ -119,7 +119,8 @@ impl SweepRecorder {
         self.results.runs.last().map_or("", |run| &run.command)
     }
 
-    /// Calls `visit` with each run as it was logged. Of two calls for one run, the later wins.
+    /// Calls `visit` with each run in the log. A run that was shrunk appears twice, and the later
+    /// call has the newer summary.
     ///
     /// # Errors
     ///
@@ -128,8 +129,8 @@ impl SweepRecorder {
         self.state.read(visit)
     }
 
-    /// Saves a failed run, and its scenario if that was generated. If the run has no command yet,
-    /// it gets one that names that file.
+    /// Saves a failed run, and its scenario if that was generated. If the run has no replay command
+    /// yet, it gets one that names the saved scenario.
     pub(super) fn save(
         &mut self,
         context: &Context,
@@ -177,11 +178,12 @@ impl SweepRecorder {
         self.directory.note(self.state.finish());
     }
 
-    /// Writes the statistics, and the report of all runs to `html_report`. Returns the statistics.
+    /// Writes `sweep.json`, and the HTML report of all runs to the file `html_report`. Returns the
+    /// content of `sweep.json`.
     pub fn write_reports(&self, title: &str, html_report: &str) -> String {
         let coverage = self.coverage();
         let mut json = report::json(&self.results, &coverage);
-        // The verdicts of the runs do not show that others are missing.
+        // The runs' verdicts alone would not show that other runs are missing.
         json["interrupted"] = interrupt::is_requested().into();
         json["gaps"] = self.gaps.clone().into();
         let json = json.to_string();
@@ -195,7 +197,8 @@ impl SweepRecorder {
         json
     }
 
-    /// Judges the runs and writes the reports. A sweep that lacks shards has not succeeded.
+    /// Applies the demands to the runs, and writes the reports. A merged sweep fails if shards are
+    /// missing or unfinished.
     pub fn conclude(mut self, campaign: &Campaign) -> Swept {
         let test = |scenario: &str| self.head.test(scenario);
         let mut code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();

@@ -1,6 +1,6 @@
-//! A sweep's state file, in JSON lines: a header with the options, then one line appended per
-//! finished seed. It can be resumed, even after a crash in mid-line. If a seed has two lines, the
-//! later wins. A final line marks the sweep as complete.
+//! A sweep's state file, in JSON lines. The first line has the options, and one line is appended
+//! for each finished run. A sweep can be resumed from it, even after a crash in the middle of a
+//! line. If a run has two lines, the later one counts. A final line marks the sweep as complete.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -32,37 +32,39 @@ const FINISHED: &str = "{\"finished\":true}\n";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     format: u32,
-    /// Digest of the binary; another build may generate and find different things.
+    /// The digest of the detsim binary. Another build may generate other scenarios and find other
+    /// failures.
     binary: String,
-    /// Simulated time with faults.
+    /// For how long each generated scenario injects faults, in simulated time.
     pub faults: String,
-    /// Share of seeds that run twice.
+    /// The share of seeds that run twice.
     pub check_determinism: String,
-    /// The known defects that are not worked around.
+    /// The known bugs that generated scenarios may trigger.
     reproduce: Option<String>,
-    /// The known defects that are accepted.
+    /// The known bugs that are accepted.
     accept: Option<String>,
-    /// What is demanded of the runs, also after a merge. It changes none of them.
+    /// The demands on the runs, which a merge applies too. They do not affect what a run does.
     pub demands: Demands,
-    /// `world` and `environment` of the scenarios that have others.
+    /// The `world` and `environment` of each scenario that runs in another world than the sweep.
     own_worlds: BTreeMap<String, (String, Option<Environment>)>,
     /// The shard of the seeds.
     shard: Shard,
-    /// As `Choice::label`.
+    /// The world, as `Choice::label` names it.
     pub world: String,
     /// The real servers and their world, if any.
     pub environment: Option<Environment>,
-    /// As `Swarm::left_out`, for generated scenarios with real servers.
+    /// What generated scenarios leave out because the real servers lack it. See `Swarm::left_out`.
     pub left_out: Vec<String>,
     /// What was changed or assumed when deployment files were read.
     #[serde(default)]
     pub caveats: Vec<String>,
-    /// By name: a digest of the scenario's text, and the seed that it names.
+    /// For each scenario's name: a digest of its text, and the seed in its `seed` line if it has
+    /// one.
     scenarios: BTreeMap<String, (u64, Option<u64>)>,
 }
 
 impl Head {
-    /// A header for this binary, and no scenario yet.
+    /// Creates a header for this build of detsim, without any scenario.
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         Head {
             format: FORMAT,
@@ -106,7 +108,7 @@ impl Head {
         }
     }
 
-    /// As `Choice::test`.
+    /// The name of a scenario together with its kind of server, like `Choice::test`.
     pub fn test(&self, scenario: &str) -> String {
         test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
     }
@@ -130,7 +132,8 @@ impl Head {
         self.scenarios.get(scenario).is_some_and(|(_, seed)| seed.is_some())
     }
 
-    /// Describes the first incompatibility, if any.
+    /// Says why a sweep with this header cannot be continued with the header `now`. `None` if they
+    /// are compatible.
     fn difference(&self, now: &Head) -> Option<String> {
         if self.format != now.format || self.binary != now.binary {
             return Some("it was started by another build of this program".to_owned());
@@ -217,7 +220,7 @@ impl StateFile {
             }
             let done = read(&path, |run| runs.add(run))?;
             parts.push(done.head.shard);
-            // A night has more to do after its sweep.
+            // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished = done.is_finished && !directory.join(Campaign::UNFINISHED).exists();
             gaps.extend((!is_finished).then(|| format!("the shard in {} did not finish", shown(directory))));
             let first = head.get_or_insert_with(|| done.head.clone());
@@ -266,16 +269,17 @@ impl StateFile {
     }
 }
 
-/// The runs of lines, each once.
+/// Collects the runs of state files. A run that has several lines is counted once.
 #[derive(Default)]
 struct Distinct {
     results: Results,
-    /// By scenario, then by seed: where the run is in the results.
+    /// The index of each run in `results`, by scenario and then by seed.
     indexes: BTreeMap<String, BTreeMap<u64, usize>>,
 }
 
 impl Distinct {
-    /// Two lines of one run differ only in their summaries.
+    /// Adds a run. A second line for the same run differs only in its summary, so only that is
+    /// replaced.
     fn add(&mut self, run: SeedResult) {
         let indexes = self.indexes.entry(run.summary.scenario.clone()).or_default();
         match indexes.entry(run.summary.seed) {
@@ -293,15 +297,16 @@ impl Distinct {
     }
 }
 
-/// A state file, apart from its runs.
+/// What [`read`] learns about a state file, apart from its runs.
 struct Done {
     head: Head,
-    /// The bytes of the complete seed lines.
+    /// The byte range of the complete lines of runs.
     lines: Range<u64>,
     is_finished: bool,
 }
 
-/// Reads one line at a time, because a core-hour fills 350 MB.
+/// Reads a state file, and calls `visit` with each run. It reads one line at a time, because the
+/// file grows by 350 MB per core-hour.
 fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
     let mut file = BufReader::new(File::open(path).in_file(path)?);
     let mut next = || {

@@ -16,31 +16,31 @@ use super::base::Base;
 use super::code::Meter;
 use super::{NAME, Options};
 
-/// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
-/// take no time, so a night of them would fill the disk.
+/// A scenario that was skipped with this many seeds, and ran with none, gets no more seeds. A skip
+/// takes almost no time, so logging skips for hours would fill the disk.
 const SKIPS_MAX: u32 = 1_000;
 
 /// The scenarios and their world.
 pub struct Suite {
     /// Whether each seed generates a scenario.
     pub generates: bool,
-    /// The other scenarios, sorted by name.
+    /// The scenarios that the user has named, sorted by name.
     pub scenarios: Vec<Loaded>,
-    /// The world.
+    /// The worlds of the scenarios.
     pub choice: Choice,
-    /// What generates scenarios for it.
+    /// The generator of scenarios for the default world.
     pub swarm: Swarm,
     /// What is demanded of the runs.
     pub demands: Demands,
-    /// A warning for each deployment file that lies among the scenarios of a directory.
+    /// A warning for each deployment file that is in a named directory, but is not tested.
     pub ignored: Vec<String>,
     /// The line coverage of the server, if that is measured.
     pub(super) meter: Option<Meter>,
     /// The server without its patch, if that is given.
     pub(super) base: Option<Base>,
-    /// What generates scenarios around each of the named profiles, in that profile's world.
+    /// The generator for each named profile, in that profile's world.
     swarms: BTreeMap<String, Swarm>,
-    /// How often each scenario was skipped; `None` once it has run.
+    /// How often each scenario was skipped. The value is `None` once the scenario has run.
     skips: Mutex<BTreeMap<String, Option<u32>>>,
 }
 
@@ -120,14 +120,15 @@ impl Suite {
         draw_with(swarm, &self.choice, scenario, seed)
     }
 
-    /// The runs of the scenarios that name their seed.
+    /// The runs of the scenarios that have a `seed` line.
     pub fn fixed(&self) -> impl Iterator<Item = Job<'_>> + Send {
         let scenarios = self.scenarios.iter();
         scenarios
             .filter_map(|scenario| Some(Job { scenario, seed: planned_seed(&scenario.script)? }))
     }
 
-    /// The runs of the other scenarios with a seed, unless they are known to be skipped.
+    /// The runs with this seed of all scenarios that have no `seed` line. A scenario that is always
+    /// skipped is left out.
     pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
         let skips = lock(&self.skips);
         let may_run = |name: &str| skips.get(name).copied().flatten().unwrap_or(0) < SKIPS_MAX;
@@ -137,7 +138,8 @@ impl Suite {
         self.scenarios.iter().filter(is_open).map(|scenario| Job { scenario, seed }).collect()
     }
 
-    /// Notes a run's verdict. A seed draws options and flags, so one skip seldom speaks for all.
+    /// Counts a run's verdict towards [`SKIPS_MAX`]. The seed chooses options and flags, so one
+    /// skipped run does not usually mean that all seeds are skipped.
     pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
         let world = self.choice.of(&scenario.name).kind();
         let mut skips = lock(&self.skips);
@@ -150,8 +152,9 @@ impl Suite {
     }
 }
 
-/// Says what a profile's applications do without faults. If they fail even then, returns that
-/// scenario. It replaces the profile, because every seed would only repeat its failure.
+/// Runs a profile's applications without faults, and tells the user what they did. If they fail
+/// even then, returns the failing scenario. It replaces the profile, because every seed would only
+/// repeat that failure.
 fn try_without_faults(
     context: &Context,
     scenario: &Loaded,

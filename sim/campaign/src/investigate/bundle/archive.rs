@@ -22,15 +22,16 @@ pub const RECORD: &str = "run.json";
 /// A bundle is read into memory, and may expand to this size.
 const BYTES_MAX: u64 = 4 << 30;
 
-/// What a run has read from its machine. Contents are named by their SHA-256, in hexadecimal.
+/// The programs and files that a run read from its machine. Each is identified by the SHA-256 of
+/// its content, in hexadecimal.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u64,
-    /// Whether the bundle holds these contents too.
+    /// Whether the bundle also contains those programs and files.
     pub carries_files: bool,
-    /// The servers, in the order of `server=N`.
+    /// The checksums of the server binaries, in the order of `server=N`.
     pub servers: Vec<String>,
-    /// The first server's `etcdutl`, if the run needs it.
+    /// The checksum of the first server's `etcdutl`, if the run needs that tool.
     pub utility: Option<String>,
     pub inputs: Vec<Entry>,
 }
@@ -125,7 +126,7 @@ fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
             return Err(io::Error::other(format!("its entry {name:?} is not a plain file")));
         }
     }
-    // gzip's checksum comes last.
+    // gzip's checksum is at the end of the stream, and is verified only if that is read.
     io::copy(&mut tar.into_inner(), &mut io::sink())?;
     Ok(entries)
 }

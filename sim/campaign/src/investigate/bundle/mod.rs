@@ -1,6 +1,6 @@
-//! A bundle carries a run to another machine in one file. It has the plan, the record, and the
-//! checksums of all programs, libraries and files that the run has read. On request it has those
-//! files too.
+//! A bundle carries a run to another machine in one file. It contains the plan, the record, and the
+//! checksums of all programs, libraries and files that the run read. On request, it also contains
+//! those files.
 
 mod archive;
 
@@ -24,7 +24,7 @@ use crate::paths::shown;
 use crate::worlds::Choice;
 use crate::{About, Context, Named, Usage, header, interrupt};
 
-/// Writes the bundle of a run. It replays the plan, to learn which files that reads.
+/// Writes the bundle of a run. This replays the run's plan, to learn which files the run reads.
 ///
 /// # Errors
 ///
@@ -38,7 +38,8 @@ pub fn save(
 ) -> Result<(), Usage> {
     let mut choice = choice.of(&run.scenario).clone();
     choice.require_deterministic("a bundle")?;
-    // A seed that was checked for determinism has a plan that hashes memory.
+    // If the run was checked for determinism, its trace hash covers the servers' memory. The replay
+    // must hash the same.
     if run.environment.as_ref().is_some_and(|world| world.hashes_memory) {
         choice = choice.hashing_memory();
     }
@@ -78,9 +79,9 @@ pub fn save(
     output_directory::write(file, archive.to_bytes().in_file(file)?)
 }
 
-/// A bundle that has been read. Nothing of it has been written or started.
+/// A bundle that has been read into memory. No file has been unpacked, and no program started.
 pub struct Bundle {
-    /// The record of its run.
+    /// The record of the bundled run.
     pub record: RunRecord,
     archive: Archive,
     plan: Loaded,
@@ -91,11 +92,11 @@ impl Bundle {
     /// The name of the plan in the directory of [`Bundle::unpack`].
     pub const PLAN: &str = PLAN;
 
-    /// Reads a file.
+    /// Reads and verifies a bundle.
     ///
     /// # Errors
     ///
-    /// If it is damaged or too new.
+    /// If the file cannot be read, is damaged, or has a newer format.
     pub fn read(file: &Path, registry: Registry) -> Result<Bundle, Usage> {
         let archive = Archive::read(file).in_file(file)?;
         let record = RunRecord::from_json(&archive.record)
@@ -103,7 +104,7 @@ impl Bundle {
             .in_file(file)?;
         let plan =
             load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
-        // The user must be shown the very statements that will run.
+        // The user agrees to the statements that `programs` lists, so no seed may choose others.
         if plan.template().is_some() {
             return Err("the bundle is damaged: its plan has random choices, which detsim never writes into a plan").in_file(file);
         }
@@ -113,7 +114,7 @@ impl Bundle {
 
     /// Describes each program that [`Bundle::unpack`] or a replay would execute.
     pub fn programs(&self) -> Vec<String> {
-        // The plan decides, since that is what runs.
+        // The list comes from the plan and not from the record, because the plan is what runs.
         let Bundle { plan, servers, archive: Archive { manifest, .. }, .. } = self;
         let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
         let server = |binary: &ServerBinary| {
@@ -131,8 +132,8 @@ impl Bundle {
         servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
     }
 
-    /// Writes its files into a directory, and returns its run. This executes its servers, so the
-    /// user must have agreed to its [`Bundle::programs`].
+    /// Writes the bundle's files into a directory, and returns its run. This executes the server
+    /// binaries to identify them, so the user must already have agreed to [`Bundle::programs`].
     ///
     /// # Errors
     ///
@@ -187,7 +188,7 @@ fn with_carried_files(
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
     if context.server.is_empty() && context.world.iter().all(|it| it == detsim_sandbox::NAME) {
-        // A header admits only the names `etcd` and `detcd`.
+        // The name is safe in a path, because a header can name only `etcd` or `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
             let path = put(&home(index).join(name), &manifest.servers[index])?;
             context.server.push(format!("{name}={}", path.display()));
@@ -209,7 +210,8 @@ fn with_carried_files(
     Ok(choice)
 }
 
-/// Chooses a world that reads this machine's files, and says which of them differ.
+/// Chooses a world that reads this machine's files, and warns about those that differ from the
+/// files of the recorded run.
 fn with_local_files(
     manifest: &Manifest,
     plan: &Loaded,
@@ -233,7 +235,7 @@ fn with_local_files(
             (now != *then).then(|| format!("{name} has another SHA-256"))
         })
         .collect();
-    // Another Python has hundreds of other files.
+    // Another version of Python differs in hundreds of files, so only the first few are shown.
     for difference in differences.iter().take(10) {
         choice.warn_of_difference(plan, difference);
     }

@@ -1,4 +1,5 @@
-//! How a step begins: with a cluster, its past, and its clients.
+//! Writes the beginning of a step's scenario, which creates the cluster, ages it, and starts its
+//! clients.
 
 use detsim::language::value::{quoted_if_needed, show_duration};
 use detsim_deployment::Member;
@@ -45,7 +46,7 @@ impl Writer<'_> {
         );
     }
 
-    /// The header comment, the options and the hosts.
+    /// Writes the header comment, the options and the hosts.
     fn declare(&mut self) {
         let mut changes = self.deployment.changes.clone();
         changes.extend(
@@ -59,19 +60,21 @@ impl Writer<'_> {
                 .map(|change| format!("# Changed: {}", change.replace(['\n', '\r'], " "))),
         );
         let patience = show_duration(self.patience);
-        // A script is judged by what becomes of the cluster, so it may use TLS.
+        // The checkers cannot decode a script's requests over TLS. That is accepted, because only
+        // the resulting state of the cluster matters.
         let scripts = if self.step == Step::Runbook { ",undecoded-calls" } else { "" };
         lines!(self:
             "option exact-flags all-endpoints measure accept=unfixed{scripts}",
             "option recovery={patience} linger=1s fail-fast",
         );
-        // Only with much data does computing take a time that matters.
+        // CPU time matters only with a large database, so it is not simulated otherwise.
         let is_heavy = self.subject.is_heavy(self.step);
         self.lines.push(format!(
             "option {}",
             if is_heavy { "client-timeout=1m" } else { "no-cpu-model" }
         ));
-        // Such members block each other only if they open their ports at the same moment.
+        // Members with the initial corruption check block each other only if they open their ports
+        // at the same moment.
         if self.step == Step::FullRestart
             && self.deployment.members.iter().any(Member::checks_at_start)
         {
@@ -90,7 +93,8 @@ impl Writer<'_> {
         lines!(self: "backup yours file={file}", "restore {all} from=yours token=past{skip}");
     }
 
-    /// Leaves a cluster whose ID and member IDs no longer follow from its files, and whose log no
+    /// Ages the cluster with a restore, Raft snapshots and a replaced member. As in most real
+    /// clusters, its cluster ID and member IDs then no longer follow from its files, and its log no
     /// longer begins with its creation.
     fn age(&mut self) {
         let first = self.names[0].clone();

@@ -14,7 +14,8 @@ impl Writer<'_> {
         let old = old.with(&from);
         let new = new.with(&to);
         self.lines.extend(to.authorities().into_iter().skip(from.authorities().len()));
-        // Clients cannot present an old and a new certificate at once.
+        // Clients cannot present an old and a new certificate at once, so they switch now only if
+        // they had none.
         let has_tls = !from.clients().is_empty();
         self.lines.extend(to.clients().into_iter().filter(|_| !has_tls));
         let is_plain = matches!(self.step, Step::RollingRestart | Step::RestartsOnly);
@@ -62,7 +63,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Makes a move without any of the further steps that it may need.
+    /// Stops a member, and starts it with its new files. This makes no change to the membership,
+    /// even if the move needs one.
     fn replace_files(&mut self, Move { host, from, to }: &Move) {
         if from.is_some() {
             lines!(self: "stop {host}");
@@ -109,7 +111,8 @@ impl Writer<'_> {
     /// Gives a stopped member its new files.
     fn install(&mut self, host: &str, (member, server): &Setup) {
         lines!(self: "clear-flags {host}");
-        // Each of the two deployments begins with the authorities of the earlier one.
+        // The new deployment's list of certificate authorities begins with those of the old one, so
+        // it can configure a member of either.
         self.lines.extend(self.subject.deployment.host(host, member));
         if self.subject.servers.len() > 1 {
             self.lines.push(format!("flags {host} server={}", server + 1));
@@ -127,7 +130,7 @@ impl Writer<'_> {
         self.expect_soon(&format!("leader in {others}"));
     }
 
-    /// Adds a member as `JOIN` describes it.
+    /// Adds a member as a learner and promotes it, as the advice `JOIN` tells the operator to do.
     pub(super) fn join(&mut self, host: &str, member: &Member) {
         let other = self.members[0].0.clone();
         if self.members.len() > 1 {
@@ -146,7 +149,8 @@ impl Writer<'_> {
         self.start_once(host, member, &format!("start {host} wipe"), &flags);
     }
 
-    /// The quorum is lost for good, and the member with the newest data begins a new cluster.
+    /// Loses the quorum for good, and recovers by starting the member with the newest data with
+    /// `force-new-cluster`.
     pub(super) fn lost_quorum(&mut self) {
         let all = self.members.clone();
         let (chosen, member) = &all[0];

@@ -1,4 +1,4 @@
-//! The steps in which something happens to the cluster.
+//! The steps in which a fault hits the cluster.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ impl Writer<'_> {
     pub(super) fn crash(&mut self) {
         let (first, member) = self.members[0].clone();
         let launcher = &member.launcher;
-        // The simulated supervisor would restart the member with its data.
+        // The simulated supervisor always restarts a member with its data. If the real one would
+        // lose the data, the scenario restarts the member itself.
         let is_emptied = launcher.restart.is_some() && Loss::Crash.of(&member).is_some();
         if !is_emptied {
             self.supervise();
@@ -58,7 +59,7 @@ impl Writer<'_> {
 
     pub(super) fn slow_disk(&mut self) {
         self.supervise();
-        // The put makes the leader wait for its disk from the beginning.
+        // The put makes the leader wait for its disk as soon as the disk hangs.
         lines!(self:
             "let old-leader = leader",
             "repeat 3",
@@ -86,8 +87,9 @@ impl Writer<'_> {
         [majority.to_vec(), rest.to_vec()]
     }
 
-    /// Reads through each member, once an emptied one has had the time to join and to vote. It
-    /// first waits for a request timeout, since a cluster without a quorum does not answer it.
+    /// Reads the marker key through each member, after the `emptied` member has had time to join
+    /// and to vote. That member first waits for a request timeout, because a cluster without a
+    /// quorum does not answer its request for the member list.
     fn read_after_join(&mut self, emptied: &Member) {
         if !emptied.is_guarded() {
             self.wait(Duration::from_secs(5) + self.election * 2);
@@ -135,7 +137,8 @@ impl Writer<'_> {
         lines!(self: "put {MARKER} v", "converge", "settle", "kill all");
         for (host, member) in emptied.iter().filter(|(_, member)| !member.is_guarded()) {
             self.start(host, member, true);
-            // A probe may well restart such a member, so only the restart policy acts.
+            // A probe would be right to restart such a member, so only the restart policy is
+            // simulated.
             self.lines.extend(member.launcher.statements(host, &[]).into_iter().take(1));
         }
         self.wait_for_elections();

@@ -1,5 +1,5 @@
-//! Writes the scenario of each step. All begin alike for as long as they can, so that their runs
-//! share that work.
+//! Writes the scenario of each step. All scenarios begin with the same lines for as long as
+//! possible, so that the sandbox simulates that part only once.
 
 /// Appends formatted lines to a [`Writer`].
 macro_rules! lines {
@@ -20,9 +20,9 @@ use detsim_deployment::{Deployment, Member};
 
 use super::steps::{Loss, Step, Subject};
 
-/// What all keys of a rehearsal begin with.
+/// The prefix of the keys that a rehearsal writes.
 const KEYS: &str = "/detsim-rehearsal";
-/// The key whose last read tells how a step has ended.
+/// A key that some steps write before a fault. Its last read shows whether the data has survived.
 pub const MARKER: &str = "/detsim-marker";
 
 impl Subject<'_> {
@@ -66,13 +66,13 @@ struct Writer<'a> {
     subject: &'a Subject<'a>,
     step: Step,
     deployment: &'a Deployment,
-    /// The names of its members.
+    /// The names of the members at the beginning of the step.
     names: Vec<String>,
-    /// The members that the cluster has at the end of `lines`, with their names.
+    /// The members that the cluster has after the lines so far, with their names.
     members: Vec<(String, Member)>,
     /// The longest election timeout, and at least a second.
     election: Duration,
-    /// How long a member may take until it serves.
+    /// How long a member may take until it serves clients.
     patience: Duration,
     lines: Vec<String>,
 }
@@ -142,15 +142,16 @@ impl<'a> Writer<'a> {
         );
     }
 
-    /// Lets restart policies and probes act from here on.
+    /// Turns on the members' restart policies and probes for the rest of the scenario.
     fn supervise(&mut self) {
         for (host, member) in self.deployment.hosts() {
             self.lines.extend(member.launcher.statements(&host, &[]));
         }
     }
 
-    /// Ends a step. If there is a liveness probe, a condition first lasts until that would act,
-    /// without any load.
+    /// Ends a step. If there is a liveness probe, the scenario first tests it: it runs the
+    /// statement `begin`, waits without load until the probe would restart a member, and runs the
+    /// statement `end`.
     fn end_with_probes(&mut self, begin: &str, end: &str) {
         let probes = self.deployment.members.iter().flat_map(|member| &member.launcher.probes);
         let times =

@@ -9,7 +9,8 @@ use super::{KEYS, MARKER, Writer};
 
 impl Writer<'_> {
     pub(super) fn advertised_urls(&mut self) {
-        // A name of several members is that of a load balancer, which the sandbox lacks.
+        // A host name that several members advertise belongs to a load balancer, which the sandbox
+        // lacks.
         let shared = self.deployment.shared_hosts();
         for (host, member) in self.deployment.hosts().filter(|(_, member)| !member.is_local()) {
             for own in member.list("advertise-client-urls") {
@@ -133,7 +134,8 @@ impl Writer<'_> {
                 "start first-backup",
                 "expect first-backup exits code=0 within=10m",
                 "settle",
-                // The second backup meets the first, which has reached the disk by then.
+                // Wait until the first backup has been written back to the disk, so that the second
+                // backup finds it there.
                 "wait 40s",
                 "start second-backup",
                 "expect second-backup exits code=0 within=10m",
@@ -144,7 +146,8 @@ impl Writer<'_> {
             lines!(self: "settle", "save nightly via={first}", "copy {file} snapshot=nightly to all");
         }
         lines!(self: "converge", "delete {KEYS}/saved");
-        // A static pod runs for as long as its manifest is there.
+        // The kubelet would restart a static pod as long as its manifest exists, so the script must
+        // stop it.
         if self.deployment.members[0].launcher.kind != LauncherKind::StaticPod {
             lines!(self: "stop all");
         }
@@ -156,7 +159,8 @@ impl Writer<'_> {
         }
         lines!(self: "wait 15s");
         self.expect_restored();
-        // A member goes on serving even if the script has removed its files.
+        // A running member keeps serving even if the script has removed its files, so check again
+        // after a restart.
         lines!(self: "kill all", "start all");
         self.expect_restored();
         if self.names.len() > 1 {

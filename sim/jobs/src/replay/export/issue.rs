@@ -10,11 +10,13 @@ use detsim_results::run_summary::{defect_lines, tested};
 
 use super::Report;
 
-/// Of a longer run, the steps list only the most relevant faults and the operations of the proof.
+/// If a run has more steps, the report lists only the most relevant faults, and the operations that
+/// the finding cites.
 const STEPS_MAX: usize = 40;
-/// How many lines of a log are shown: of the warnings, of the stalls, and of the last ones.
+/// The most lines that are shown from a member's log, for each of these: warnings, stalls, and the
+/// end of the log.
 const LOG_LINES: usize = 8;
-/// How the sandbox begins its line about a stall in a member's log.
+/// The beginning of the line that the sandbox writes into a member's log when it stalls a thread.
 const STALL: &str = "detsim: thread";
 
 /// The text of the report. `reproduction` is a paragraph on the script, or on why there is none.
@@ -156,7 +158,7 @@ fn steps(report: &Report<'_>) -> String {
     steps.iter().map(|(at, text)| format!("* {}: {text}\n", words::seconds(*at, 3))).collect()
 }
 
-/// Each different command line of a member.
+/// The distinct command lines with which members were started.
 fn flags(report: &Report<'_>) -> String {
     let lines = report.record.history.processes.iter().map(|process| {
         let flags = report.flags(process).unwrap_or_else(|_| process.flags.clone());
@@ -168,7 +170,7 @@ fn flags(report: &Report<'_>) -> String {
 /// The last warnings and the last lines of the members that the finding concerns.
 fn logs(report: &Report<'_>) -> String {
     let Report { record, diagnosis, end, .. } = report;
-    // Every start has some warnings.
+    // etcd logs some warnings at every start, so those before the first request are left out.
     let began = record.history.operations.first().map_or(*end, |first| first.invoked);
     let concerned = &diagnosis.finding.members;
     let mut text = String::new();

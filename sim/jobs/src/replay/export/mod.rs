@@ -22,7 +22,7 @@ use detsim_servers::Server;
 
 use super::{Replayed, Source, replay};
 
-/// How often the script is run.
+/// How often the exported script is run, to see how reliably it shows the bug.
 const RUNS: usize = 5;
 
 /// The result of [`export()`].
@@ -36,20 +36,20 @@ pub struct Exported {
     pub is_sensitive: bool,
 }
 
-/// What the report and the script are written from.
+/// The facts from which `issue.md` and the script are written.
 struct Report<'a> {
     record: &'a RunRecord,
     /// The scenario as the user has it.
     script: &'a Script,
     diagnosis: Diagnosis<'a>,
     names: Names,
-    /// When the last operation of the proof ended.
+    /// The time at which the last operation that the finding cites ended.
     end: Time,
     /// The operations up to the finding, without the harness's own lookups and transfers.
     operations: Vec<&'a Operation>,
     /// The real servers of the run.
     servers: &'a [Server],
-    /// Whether the scenario leaves it to detsim to spell flags as the release does.
+    /// Whether detsim translates the scenario's flags into the names that the release uses.
     translates_flags: bool,
 }
 

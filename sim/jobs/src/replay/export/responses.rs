@@ -1,5 +1,6 @@
-//! Writes a response as the function `summary` of `prelude.sh` prints the gateway's JSON for it: a
-//! word `field:value` for each field that is not zero, in the order of the protobuf definitions.
+//! Summarizes a recorded response, so that the exported script can compare a real response with it.
+//! The format is that of the function `summary` in `prelude.sh`: one word `field:value` for each
+//! field that is not zero, in the order of the protobuf definitions.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +9,8 @@ use detsim_record::{
     TxnReply,
 };
 
-/// The summary of an operation's response; `None` if the script cannot compare what it says.
+/// The summary of an operation's response. `None` if the script cannot compare that kind of
+/// response.
 pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> {
     let mut words = Words(vec!["ok".to_owned()]);
     if let Call::Watch(watch) = &operation.call {

@@ -1,8 +1,9 @@
 //! Writes the script that repeats a failed run on real processes without detsim.
 //!
 //! The script starts and signals members as the run did, and sends the same requests in the same
-//! order. The judge has found that the run's responses cannot all be right. So if the script gets
-//! the same responses to the writes and to the operations of the proof, it has seen the bug.
+//! order. The checkers have found that the run's responses cannot all be right. So if the script
+//! gets the same responses to the writes and to the operations that the finding cites, it has
+//! reproduced the bug.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -19,13 +20,13 @@ use detsim_results::command;
 
 use super::{Report, responses};
 
-/// More requests than this make no script that anybody wants to read.
+/// A run with more requests gets no script, because nobody would want to read it.
 const REQUESTS_MAX: usize = 200;
-/// The script is too slow to need a shorter pause.
+/// A shorter pause gets no `sleep`, because the script's own commands take longer than that.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
-/// The rules whose violations show in the fields that the script compares. The others rest on
-/// clocks, on the members' internal state, or on other fields.
+/// The rules whose violations are visible in the response fields that the script compares. Other
+/// rules depend on clocks, on the members' internal state, or on other fields.
 const IN_RESPONSES: &[Rule] = {
     use Rule::*;
     &[
@@ -57,14 +58,14 @@ const IN_RESPONSES: &[Rule] = {
     ]
 };
 
-/// Why there is no script, to follow "because".
+/// Why there is no script. The text completes a sentence after "because".
 type Obstacle = String;
 
-/// Commands, and the time of the run that they stand for.
+/// Commands of the script, with the time in the simulated run to which they correspond.
 struct Event {
     at: Time,
     commands: String,
-    /// Whether they wait for something, which takes the place of the time before them.
+    /// Whether the commands wait for something, so that no `sleep` is needed before them.
     is_wait: bool,
 }
 
@@ -72,14 +73,16 @@ struct Event {
 ///
 /// # Errors
 ///
-/// If the run has a step that signals and requests cannot take, or responses do not show its bug.
+/// If signals and requests cannot repeat one of the run's steps, or the responses do not show its
+/// bug.
 pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     let Report { record, diagnosis: Diagnosis { finding, sentence, .. }, .. } = report;
     let cannot = steps.iter().filter(|step| step.at <= report.end).find(|it| !is_possible(it));
     if let Some(Step { statement, .. }) = cannot {
         return Err(format!("`{statement}` has no equivalent on real processes"));
     }
-    // A write that is missing only from the log has no later read to show that.
+    // If a lost write is missing only from the Raft log, no later read shows the loss, and the
+    // script could not see it.
     let proof_min = if finding.is(Rule::LostWrite) { 2 } else { 1 };
     if !IN_RESPONSES.iter().any(|rule| finding.is(*rule)) || finding.operations.len() < proof_min {
         return Err("the responses to requests do not prove this failure".to_owned());
@@ -113,8 +116,8 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     Ok(format!("{text}\necho\n{conclusion}\nexit 1\n"))
 }
 
-/// Whether the script can do what a statement did. Those that wait or send requests have left their
-/// operations in the history.
+/// Whether the script can do what a statement did. Statements that wait or send requests are always
+/// possible, because the script takes the requests from the history.
 fn is_possible(step: &Step) -> bool {
     use Action::{Heal, Kill, Pause, Restart, Resume, Start, Stop};
     match &step.statement {
@@ -133,7 +136,7 @@ fn is_possible(step: &Step) -> bool {
     }
 }
 
-/// A member's name as a part of the names of shell variables.
+/// A member's name in a form that can be part of a shell variable's name.
 fn name(record: &RunRecord, member: MemberIndex) -> String {
     record.history.members[member.0].0.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
 }
@@ -211,13 +214,14 @@ fn restore(record: &RunRecord, host: MemberIndex, at: Time) -> Result<String, Ob
     Ok(format!("{command} --initial-cluster-token=restored-{}", restored.saved.0))
 }
 
-/// A flag as a further line of a command, with the script's URLs in place of the simulated ones.
+/// Formats a flag as a continuation line of a command, with the script's URLs in place of the
+/// simulated ones.
 ///
 /// # Errors
 ///
-/// If it could name a file or a host outside the script's own.
+/// If the flag could name a file or a host outside the script's own directory and ports.
 fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obstacle> {
-    // The directories of a member are directly below its own.
+    // Flatten the path, so that each directory of a member is directly below the member's own.
     let own = if name.ends_with("-dir") { &value.replace('/', "_") } else { value };
     let flag = &format!("--{name}={own}");
     let word = with_urls(record, flag, |variable| format!("${{{variable}}}"));
@@ -230,7 +234,8 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     }
 }
 
-/// Replaces each default URL of a member by what `with` makes of the variable that holds it.
+/// Replaces each default URL of a member in `text`. `with` gets the name of the shell variable that
+/// holds the real URL, and returns the replacement.
 fn with_urls(record: &RunRecord, text: &str, with: impl Fn(&str) -> String) -> String {
     let mut text = text.to_owned();
     for member in record.history.members.indices() {
@@ -249,7 +254,8 @@ fn overlaps(report: &Report<'_>, events: &[Event], operation: &Operation) -> boo
         || events.iter().any(|it| operation.invoked < it.at && it.at < operation.completed)
 }
 
-/// The commands that send an operation's request, and those that take its response.
+/// The commands that send an operation's request, and the commands that receive and check its
+/// response.
 fn requests(
     report: &Report<'_>,
     operation: &Operation,
@@ -278,7 +284,7 @@ fn requests(
     };
     let ended = |commands: String, is_wait| {
         let commands = commands + &expect.unwrap_or_default();
-        // A fault at the same instant came after the response.
+        // If a fault has the same time as the response, the response came first.
         let at = completed.min(report.end).before(Duration::from_nanos(1)).max(invoked);
         Event { at, commands, is_wait }
     };
@@ -307,7 +313,8 @@ fn requests(
     })
 }
 
-/// Replaces the IDs of simulated members, in a quoted body, by commands that look up the real ones.
+/// In a quoted request body, replaces the IDs of simulated members by commands that look up the
+/// real IDs.
 fn with_ids(record: &RunRecord, body: &str, quoted: &impl Fn(&str) -> String) -> String {
     let lists =
         record.history.operations.iter().filter_map(|operation| match operation.body()? {

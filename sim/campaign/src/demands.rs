@@ -52,7 +52,9 @@ impl Demands {
         let names: BTreeSet<_> = names.into_iter().map(|name| tidy_path(name)).collect();
         if let Some(name) = criteria.given(UNTESTED).find(|it| !names.contains(&tidy_path(it))) {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
-            return Err(Usage(format!("--accept untested=: `{name}` is not among the selected scenarios{meant}")));
+            return Err(Usage(format!(
+                "--accept untested=: `{name}` is not among the selected scenarios{meant}"
+            )));
         }
         Ok(Demands {
             is_strict: criteria.fails_on(CAVEATS),

@@ -24,7 +24,7 @@ const END: &str = "# End of file.";
 const FORMAT_WITH_END: u32 = 2;
 
 /// Whether a comment is one of the header lines that this module writes.
-pub(crate) fn is_own(comment: &str) -> bool {
+pub(crate) fn is_header_line(comment: &str) -> bool {
     [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it)) || build_in(comment).is_some()
 }
 
@@ -94,7 +94,7 @@ pub fn of_run(script: &str, run: &RunRecord) -> String {
 fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
     let mut lines = script.split_inclusive('\n').peekable();
     let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
-    let mut text: String = story.filter(|line| !is_own(line[1..].trim_start())).collect();
+    let mut text: String = story.filter(|line| !is_header_line(line[1..].trim_start())).collect();
     text.extend(comments.map(|comment| format!("# {comment}\n")));
     text.extend(lines.filter(|line| line.trim() != END));
     text
@@ -144,7 +144,7 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
 
 /// Finds a comment that seems to name a world or a server, but has no effect because it is misspelt
 /// or misplaced. Returns a message that begins with the line number.
-pub(crate) fn find_stray(script: &Script) -> Option<String> {
+pub(crate) fn find_misplaced(script: &Script) -> Option<String> {
     let story = script.story();
     script.lines.iter().find_map(|line| {
         let comment = line.comment.as_deref()?.trim();
@@ -154,7 +154,7 @@ pub(crate) fn find_stray(script: &Script) -> Option<String> {
             "server" => server(&given.replacen("etcd=", "etcd ", 1)).is_some(),
             _ => false,
         };
-        (is_meant && !(is_own(comment) && story.contains(&comment))).then(|| {
+        (is_meant && !(is_header_line(comment) && story.contains(&comment))).then(|| {
             let form = format!("`# {WORLD}sandbox` and `# {SERVER}etcd 3.7`");
             format!(
                 "{}: `# {comment}` has no effect; write lines like {form} in the file's first \

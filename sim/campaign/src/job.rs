@@ -24,7 +24,7 @@ use detsim::world::{Simulation, World, WorldError, WorldEvent};
 /// Doing that only at events would not suffice, because members can work for long without one.
 const STEP: Duration = Duration::from_millis(100);
 /// A run checks how much memory is left after this many events.
-const EVENTS_PER_LOOK: u64 = 4_096;
+const EVENTS_PER_MEMORY_CHECK: u64 = 4_096;
 /// From this many operations and watch responses on, the checkers may need seconds, so a signal
 /// must be able to interrupt them.
 const LONG_HISTORY: usize = 20_000;
@@ -125,8 +125,8 @@ pub fn inspect<T: Default>(
 ) -> (RunRecord, T) {
     // Under `detsim serve`, Ctrl-C is the normal end. The world then ends the run itself, so that
     // the history is still checked.
-    let may_go_on = |_: &dyn World| choice.has_audience() || !interrupt::is_requested();
-    execute(job, choice, keep, &mut in_steps(may_go_on), look)
+    let may_continue = |_: &dyn World| choice.has_audience() || !interrupt::is_requested();
+    execute(job, choice, keep, &mut in_steps(may_continue), look)
 }
 
 /// A function that the runner calls instead of [`World::advance`]. It returns `None` to abandon the
@@ -152,7 +152,7 @@ pub fn run_within(
 ) -> RunRecord {
     let began = thread_cpu_time();
     let mut checked = Instant::now();
-    let may_go_on = |world: &dyn World| {
+    let may_continue = |world: &dyn World| {
         // Reading the CPU time of servers is too slow for every step.
         if checked.elapsed() < Duration::from_millis(50) {
             return true;
@@ -162,13 +162,13 @@ pub fn run_within(
         let used = thread_cpu_time() - began + guests;
         used <= cpu_time && !workers::is_past(deadline) && !interrupt::is_requested()
     };
-    supervise(job, choice, &mut in_steps(may_go_on))
+    supervise(job, choice, &mut in_steps(may_continue))
 }
 
-/// Returns a [`Supervisor`] that calls `may_go_on` after each [`STEP`]. The runner sees the same
+/// Returns a [`Supervisor`] that calls `may_continue` after each [`STEP`]. The runner sees the same
 /// events as without these pauses.
 pub(crate) fn in_steps(
-    mut may_go_on: impl FnMut(&dyn World) -> bool,
+    mut may_continue: impl FnMut(&dyn World) -> bool,
 ) -> impl FnMut(&mut dyn World, Time) -> Option<WorldEvent> {
     let mut pause = Time::ZERO.after(STEP);
     move |world, until| loop {
@@ -176,7 +176,7 @@ pub(crate) fn in_steps(
             return Some(world.advance(until));
         }
         match world.advance(pause) {
-            WorldEvent::Reached if may_go_on(world) => {}
+            WorldEvent::Reached if may_continue(world) => {}
             WorldEvent::Reached => return None,
             event => return Some(event),
         }
@@ -199,32 +199,33 @@ fn execute<T: Default>(
     let began = thread_cpu_time();
     // The world is kept outside the closure, so that the members' logs and files survive a panic of
     // the harness.
-    let mut made = None;
+    let mut created_world = None;
     let ran = catch_unwind(AssertUnwindSafe(|| {
         let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
-        let world = made.insert(choice.make(scenario, job.seed)?);
+        let world = created_world.insert(choice.make(scenario, job.seed)?);
         if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
             simulation.keep_trace();
         }
-        let record = judged(job.scenario.registry, &setup, choice, world.as_mut(), supervisor);
+        let record =
+            run_and_check(job.scenario.registry, &setup, choice, world.as_mut(), supervisor);
         let seen = world.simulation().map(|it| look(it, world.members().len()));
         Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
     let (mut record, seen) = match ran {
         Ok(Ok(ran)) => ran,
-        Ok(Err(WorldError::Harness(what))) => (broken(&setup, what), T::default()),
+        Ok(Err(WorldError::Harness(what))) => (harness_failure(&setup, what), T::default()),
         Ok(Err(lack)) => {
             let reason = lack.to_string();
-            (RunRecord { verdict: Verdict::Skipped, reason, ..unrun(&setup) }, T::default())
+            (RunRecord { verdict: Verdict::Skipped, reason, ..empty_record(&setup) }, T::default())
         }
         Err(panic) => {
             let what = format!("the harness panicked: {}", panic_message(&*panic));
-            (broken(&setup, what), T::default())
+            (harness_failure(&setup, what), T::default())
         }
     };
     interrupt::wait_if_signalled(&record);
     let mut guests = Duration::ZERO;
-    if let Some(mut world) = made {
+    if let Some(mut world) = created_world {
         record.evidence = world.evidence();
         if record.history.members.is_empty() {
             record.history.members = world.members().to_vec();
@@ -233,13 +234,14 @@ fn execute<T: Default>(
     }
     record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
     record.remarks.extend(remarks_on_setup(job.scenario, choice, &record));
-    let is_unmarked =
+    let lacks_end_marker =
         job.scenario.recorded_by.as_ref().is_some_and(|it| !header::marks_its_end(it));
-    if is_unmarked && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
+    if lacks_end_marker && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
         record.verdict = Verdict::Undecided;
-        record.reason = "this plan has no `check` line, and its format is too old to show whether the file \
+        record.reason =
+            "this plan has no `check` line, and its format is too old to show whether the file \
              was truncated. If the file is complete, add `check all`"
-            .to_owned();
+                .to_owned();
     }
     record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
@@ -265,7 +267,7 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
 
 /// Runs the scenario in `world`, and then checks the record. The run is undecided if the supervisor
 /// abandons it, memory runs short, or a signal interrupts the checkers.
-fn judged(
+fn run_and_check(
     registry: Registry,
     setup: &Setup<'_>,
     choice: &Choice,
@@ -278,13 +280,14 @@ fn judged(
     let registry = registry.with_launchers(read_launcher);
     let mut record = run::record(&registry, setup, world, &mut |world, until| {
         events += 1;
-        let event = match events.is_multiple_of(EVENTS_PER_LOOK).then(memory::shortage).flatten() {
-            Some(why) => {
-                reason = why;
-                None
-            }
-            None => supervisor(world, until),
-        };
+        let event =
+            match events.is_multiple_of(EVENTS_PER_MEMORY_CHECK).then(memory::shortage).flatten() {
+                Some(why) => {
+                    reason = why;
+                    None
+                }
+                None => supervisor(world, until),
+            };
         event.unwrap_or_else(|| {
             is_abandoned = true;
             WorldEvent::Failed(WorldError::Harness(reason.clone()))
@@ -294,7 +297,7 @@ fn judged(
     let length = record.history.operations.len() + record.history.watched.len();
     let unchecked = if is_abandoned && memory::shortage().is_some() {
         // The history may be too large to be written.
-        RunRecord { plan: record.plan, ..unrun(setup) }
+        RunRecord { plan: record.plan, ..empty_record(setup) }
     } else if is_abandoned {
         record
     } else if length < LONG_HISTORY || choice.has_audience() {
@@ -302,7 +305,7 @@ fn judged(
     } else if let Some(checked) = judge_until_interrupted(registry, record) {
         return checked;
     } else {
-        unrun(setup)
+        empty_record(setup)
     };
     RunRecord { verdict: Verdict::Undecided, reason, ..unchecked }
 }
@@ -311,8 +314,8 @@ fn judged(
 /// they run on a thread of their own, which is then left behind.
 fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
-        let judged = run::judge(&registry, record);
-        RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..judged }
+        let run_and_check = run::judge(&registry, record);
+        RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..run_and_check }
     });
     while !judge.is_finished() {
         if interrupt::is_requested() {
@@ -324,18 +327,18 @@ fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunR
 }
 
 /// The record of a run in which the harness itself failed.
-fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
+fn harness_failure(setup: &Setup<'_>, what: String) -> RunRecord {
     let finding = Finding::of(Rule::HarnessBroken, what, Time::ZERO);
     RunRecord {
         verdict: Verdict::Harness,
         signature: finding.signature(),
         findings: vec![finding],
-        ..unrun(setup)
+        ..empty_record(setup)
     }
 }
 
 /// A record with nothing but the script.
-fn unrun(setup: &Setup<'_>) -> RunRecord {
+fn empty_record(setup: &Setup<'_>) -> RunRecord {
     RunRecord { plan: setup.script.to_string(), ..RunRecord::of(setup.scenario, setup.seed) }
 }
 

@@ -113,7 +113,7 @@ impl Failure {
     /// Whether another run has this failure, and no further problem that would remain once the bug
     /// is fixed. The other run may violate more safety rules, because one wrong state violates many
     /// of them.
-    fn is_like(&self, record: &RunRecord) -> bool {
+    fn is_repeated_by(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
         other.verdict == self.verdict
             && other.is_undecided <= self.is_undecided
@@ -171,7 +171,7 @@ impl Judge for Runs<'_> {
                 let mut left = lock(&left);
                 *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
                 drop(left);
-                let fails = self.failure.is_like(&record)
+                let fails = self.failure.is_repeated_by(&record)
                     && record.operations <= *operations_max
                     && signature.as_ref().is_none_or(|signature| *signature == record.signature)
                     && self.cause.is_kept_by(&record);

@@ -39,7 +39,7 @@ struct Cli {
     #[arg(long, short = 'V')]
     version: bool,
     #[command(flatten)]
-    how: run::RunArgs,
+    run_args: run::RunArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -221,7 +221,7 @@ fn execute(context: &Context, cli: Cli) -> Result<u8, Usage> {
             println!("{}", binary::version());
             Ok(0)
         }
-        None => run::default_command(context, &cli.how),
+        None => run::default_command(context, &cli.run_args),
         Some(Command::Run(command)) => run::run(context, command),
         Some(Command::Sweep(command)) => sweep::sweep(context, command),
         Some(Command::Merge(command)) => sweep::merge(context, command),

@@ -45,8 +45,9 @@ impl ColourArgs {
 /// Returns a line for each scenario with runs that became undecided because they did not meet the
 /// command's demands.
 pub fn overruled(runs: &[RunSummary]) -> String {
-    let mut told = BTreeSet::new();
-    let firsts = runs.iter().filter(|run| run.overruled.is_some() && told.insert(&run.scenario));
+    let mut reported = BTreeSet::new();
+    let firsts =
+        runs.iter().filter(|run| run.overruled.is_some() && reported.insert(&run.scenario));
     firsts.map(|run| failure_line(run) + "\n").collect()
 }
 

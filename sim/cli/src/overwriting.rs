@@ -20,7 +20,7 @@ struct Output {
     /// The kind of file that the option writes, for messages.
     kind: &'static str,
     /// Recognizes a file of that kind by its beginning.
-    is_own: fn(&str) -> bool,
+    is_of_this_kind: fn(&str) -> bool,
 }
 
 const JUNIT: &str = "junit";
@@ -32,38 +32,42 @@ const OUTPUTS: [Output; 6] = [
         id: JUNIT,
         option: "--junit",
         kind: "JUnit report",
-        is_own: |text| text.trim_start().starts_with('<') && text.contains("<testsuite"),
+        is_of_this_kind: |text| text.trim_start().starts_with('<') && text.contains("<testsuite"),
     },
     Output {
         id: "csv",
         option: "--csv",
         kind: "table of detsim's figures",
-        is_own: |text| text.starts_with("scenario,variant,") || text.starts_with("members,load,"),
+        is_of_this_kind: |text| {
+            text.starts_with("scenario,variant,") || text.starts_with("members,load,")
+        },
     },
     Output {
         id: "trace",
         option: "--trace",
         kind: "trace",
-        is_own: |text| text.trim().is_empty() || text.trim_start().starts_with("0.000000000 "),
+        is_of_this_kind: |text| {
+            text.trim().is_empty() || text.trim_start().starts_with("0.000000000 ")
+        },
     },
     Output {
         id: "bundle",
         option: "--bundle",
         kind: "bundle",
         // These are gzip's two magic bytes. The second is not valid UTF-8, so it was replaced.
-        is_own: |text| text.starts_with("\u{1f}\u{fffd}"),
+        is_of_this_kind: |text| text.starts_with("\u{1f}\u{fffd}"),
     },
     Output {
         id: "report_file",
         option: "--out",
         kind: "report of detsim",
-        is_own: |text| text.starts_with("<!DOCTYPE html>") && text.contains(BEFORE_TITLE),
+        is_of_this_kind: |text| text.starts_with("<!DOCTYPE html>") && text.contains(BEFORE_TITLE),
     },
     Output {
         id: "scenario_file",
         option: "--out",
         kind: "shrunk scenario",
-        is_own: |text| {
+        is_of_this_kind: |text| {
             (text.contains("\n# Needs ") || text.contains("\n# Shrunk to "))
                 && text.contains("\n# Recorded by detsim")
         },
@@ -82,13 +86,13 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
         return prepare(context, inner);
     }
     let file_of = |id| Some(destination(matches.try_get_one::<PathBuf>(id).ok()??));
-    for Output { id, option, kind, is_own } in OUTPUTS {
+    for Output { id, option, kind, is_of_this_kind } in OUTPUTS {
         // A terminal or a pipe has nothing to lose.
         let Some(file) = &file_of(id).filter(|file| file.is_file() || !file.exists()) else {
             continue;
         };
         let others = Vec::from_iter(other_arguments(context, matches, id));
-        let is_of_kind = |file: &PathBuf| head(file).map(|text| is_own(&text));
+        let is_of_kind = |file: &PathBuf| head(file).map(|text| is_of_this_kind(&text));
         let why = match is_of_kind(file) {
             _ if others.iter().any(|other| is_same(file, other)) => {
                 "the command also uses that file for something else".to_owned()
@@ -96,8 +100,10 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
             _ if is_stream(file) => continue,
             Some(false) => format!("the file exists, and is not a {kind}"),
             Some(true) if others.iter().any(|other| is_of_kind(other) == Some(true)) => {
-                format!("the file is a {kind}, like the command's input, so you may have meant it \
-                     as an input too")
+                format!(
+                    "the file is a {kind}, like the command's input, so you may have meant it \
+                     as an input too"
+                )
             }
             _ => continue,
         };

@@ -65,11 +65,11 @@ const BRANCHES: &str = "`--branches` was removed. To crash a member at each of i
                         operations, use `detsim enumerate`.\n";
 
 /// Parses a command line that begins with the program's name. Old spellings are replaced in
-/// `words`, and `tell` gets a sentence for the user about each.
+/// `words`, and `notify` gets a sentence for the user about each.
 pub fn parse(
     cli: &Command,
     words: &mut Vec<OsString>,
-    mut tell: impl FnMut(String),
+    mut notify: impl FnMut(String),
 ) -> Result<ArgMatches, clap::Error> {
     let at = if words.get(1).is_some_and(|word| word == "help") { 2 } else { 1 };
     if let Some((old, new)) =
@@ -78,7 +78,7 @@ pub fn parse(
         // `detsim help` accepts only a command's name, without its options.
         let count = if at == 1 { usize::MAX } else { 1 };
         words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
-        tell(format!("`{old}` is now written `{new}`"));
+        notify(format!("`{old}` is now written `{new}`"));
     }
     loop {
         let error = match cli.clone().try_get_matches_from(&*words) {
@@ -95,10 +95,10 @@ pub fn parse(
         let Some((range, new)) = found else { return Err(error) };
         let old = words[range.clone()].join(" ".as_ref());
         if new[0].starts_with("--") {
-            tell(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
+            notify(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
             words.splice(range, new.into_iter().map(OsString::from));
         } else {
-            tell(format!(
+            notify(format!(
                 "`{unknown}` is no longer needed: give `{}` as the last argument",
                 new[0]
             ));

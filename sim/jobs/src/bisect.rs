@@ -191,7 +191,10 @@ impl<'a> Tester<'a> {
                 (Some(false), format!("passes   {} of {runs}{why}", build.passed))
             }
             (_, Some(why)) => (None, format!("unknown  {why}")),
-            _ => (None, format!("unknown  {runs} passed, but {needed} are needed: give more --seeds")),
+            _ => (
+                None,
+                format!("unknown  {runs} passed, but {needed} are needed: give more --seeds"),
+            ),
         };
         let Build { runs, passed, .. } = *build;
         let findings = build.findings.clone();

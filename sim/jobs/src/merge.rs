@@ -30,7 +30,10 @@ pub fn merge(
     archive: &ArchiveOptions,
 ) -> Result<Merged, Usage> {
     if let Some(other) = directories.iter().find(|directory| !directory.is_dir()) {
-        return Err(Usage(format!("{} is not a sweep's output directory; name the directories that the shards wrote", shown(other))));
+        return Err(Usage(format!(
+            "{} is not a sweep's output directory; name the directories that the shards wrote",
+            shown(other)
+        )));
     }
     let directory = OutputDirectory::open(context.out.as_deref(), "sweep")?;
     let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
@@ -46,7 +49,10 @@ pub fn merge(
         let from = from.canonicalize().about(&action)?;
         let into = into.canonicalize().about(&action)?;
         if into.starts_with(&from) {
-            return Err(Usage(format!("--out: {} is within a shard's directory; name a directory outside it", shown(&into))));
+            return Err(Usage(format!(
+                "--out: {} is within a shard's directory; name a directory outside it",
+                shown(&into)
+            )));
         }
         copy_tree(&from, &into, &own).about(&action)?;
     }

@@ -14,7 +14,7 @@ use crate::{About, Usage};
 
 /// The files that are read unless the user names another: the current name, and the name that
 /// version 0.2.0 used. Neither file has to exist.
-const USUAL: [&str; 2] = ["detsim-muted.txt", "detsim-acknowledged.txt"];
+const DEFAULT_FILES: [&str; 2] = ["detsim-muted.txt", "detsim-acknowledged.txt"];
 
 /// Begins a line with words for `--accept`.
 pub(super) const ACCEPT: &str = "accept";
@@ -48,7 +48,7 @@ impl Line {
 
 impl Default for Mutes {
     fn default() -> Mutes {
-        Mutes { file: USUAL[0].into(), lines: Vec::new() }
+        Mutes { file: DEFAULT_FILES[0].into(), lines: Vec::new() }
     }
 }
 
@@ -59,7 +59,8 @@ impl Mutes {
     ///
     /// If a named file is missing, a file cannot be read, or a line begins with a misspelt keyword.
     pub fn read(named: Option<&Path>) -> Result<Mutes, Usage> {
-        let usual = USUAL.iter().rev().map(Path::new).filter(|it| named.is_none() && it.exists());
+        let usual =
+            DEFAULT_FILES.iter().rev().map(Path::new).filter(|it| named.is_none() && it.exists());
         let mut mutes = Mutes::default();
         for file in usual.chain(named) {
             let bytes = std::fs::read(file).about(format!("cannot read {}", shown(file)))?;
@@ -145,7 +146,10 @@ impl Mutes {
                     let begun = names.clone().find(|it| it.starts_with(name.as_str()));
                     let meant = nearest(name, names).or(begun.map(str::to_owned));
                     let meant = meant.map(|it| format!("; did you mean `{it}`?"));
-                    format!("matches no failure of any nightly run in the archive{}", meant.unwrap_or_default())
+                    format!(
+                        "matches no failure of any nightly run in the archive{}",
+                        meant.unwrap_or_default()
+                    )
                 }
             };
             Some(format!("{place}: `{name}` {what}"))

@@ -86,7 +86,11 @@ fn stop_at(
         })
     });
     let ended = seconds(record.simulated_ns, 3);
-    look.map_or(Ok(()), |_| Err(Usage(format!("--stop-at: the run ends earlier, at {ended} s; name a time before that"))))
+    look.map_or(Ok(()), |_| {
+        Err(Usage(format!(
+            "--stop-at: the run ends earlier, at {ended} s; name a time before that"
+        )))
+    })
 }
 
 /// Repeats a run, and returns the state of all hosts at the time `at`.
@@ -139,9 +143,10 @@ pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
 ///
 /// As [`hosts_at`], if the host runs no sandboxed program then, and if gdb cannot be started.
 pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(), Usage> {
-    let mut gdb =
-        Err(io::Error::other(format!("{host} runs no program in the sandbox at that time; name a host that does, or \
-             another time")));
+    let mut gdb = Err(io::Error::other(format!(
+        "{host} runs no program in the sandbox at that time; name a host that does, or \
+             another time"
+    )));
     stop_at(job, choice, at, |world| {
         let index = world.members().iter().position(|it| it.0 == host).map(MemberIndex);
         if let Some(process) = index.and_then(|it| world.simulation()?.process(it)) {

@@ -129,7 +129,7 @@ impl Loaded {
 
     /// The header comment as one paragraph.
     pub fn description(&self) -> String {
-        let prose = self.story.iter().filter(|line| !header::is_own(line));
+        let prose = self.story.iter().filter(|line| !header::is_header_line(line));
         Vec::from_iter(prose.cloned()).join(" ")
     }
 
@@ -384,7 +384,7 @@ fn load_file(name: &str, path: &Path, registry: Registry) -> Result<Loaded, Usag
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
     let text = std::fs::read_to_string(path).in_file(path)?;
-    load(name, &shown(path), &planned(path, text)?, registry)
+    load(name, &shown(path), &extract_plan(path, text)?, registry)
 }
 
 pub(crate) fn load(
@@ -399,7 +399,7 @@ pub(crate) fn load(
             refuse_idle(file, script, registry.vocabulary())
                 .map_err(|errors| syntax_errors(file, &errors))?;
         }
-        if let Some(stray) = header::find_stray(script) {
+        if let Some(stray) = header::find_misplaced(script) {
             return Err(Usage(format!("{file}:{stray}")));
         }
         for defect in Options::of(script, 0).accepted() {
@@ -450,7 +450,7 @@ pub fn canonical(file: &str, text: &str, registry: Registry) -> Result<String, U
 
 /// Extracts the plan if `text` is a run's record or HTML report. Any other text is returned
 /// unchanged.
-fn planned(path: &Path, text: String) -> Result<String, Usage> {
+fn extract_plan(path: &Path, text: String) -> Result<String, Usage> {
     #[derive(Deserialize)]
     struct Record {
         plan: String,
@@ -526,12 +526,12 @@ mod tests {
     fn the_plan_is_extracted_from_a_run_record() {
         let plan = "seed 7\ncluster n1\nput k \"<a & b>\"\n";
         let path = Path::new("run.any");
-        let planned = |text: String| planned(path, text).map_err(|Usage(what)| what);
-        assert_eq!(planned(plan.to_owned()).as_deref(), Ok(plan));
+        let extract_plan = |text: String| extract_plan(path, text).map_err(|Usage(what)| what);
+        assert_eq!(extract_plan(plan.to_owned()).as_deref(), Ok(plan));
         let record = serde_json::json!({"scenario": "it", "plan": plan});
-        assert_eq!(planned(record.to_string()).as_deref(), Ok(plan));
-        let refused = planned("{}".to_owned()).unwrap_err();
+        assert_eq!(extract_plan(record.to_string()).as_deref(), Ok(plan));
+        let refused = extract_plan("{}".to_owned()).unwrap_err();
         assert_eq!(refused, "run.any: this record contains no plan to replay");
-        assert!(planned("<!doctype html>".to_owned()).is_err());
+        assert!(extract_plan("<!doctype html>".to_owned()).is_err());
     }
 }

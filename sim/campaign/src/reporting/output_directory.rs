@@ -23,7 +23,7 @@ use crate::workers::lock;
 use crate::{About, Usage};
 
 /// The number of runs per failure whose records and reports are kept regardless of length.
-const ALIKE: u32 = 10;
+const SIMILAR_RUNS_MAX: u32 = 10;
 /// The link to the newest of a command's directories.
 const LATEST: &str = "latest";
 
@@ -79,7 +79,7 @@ impl OutputDirectory {
     ///
     /// If the directory cannot be created, or is not empty.
     pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
-        let location = named.map_or_else(|| usual(command), Path::to_owned);
+        let location = named.map_or_else(|| default_parent(command), Path::to_owned);
         let fail = |error: io::Error| {
             let location = shown(&location);
             Usage(format!(
@@ -107,12 +107,15 @@ impl OutputDirectory {
     ///
     /// If there is no such directory.
     pub fn resume(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
-        let location = usual(command);
+        let location = default_parent(command);
         let newest = || Some(location.join(newest(&location)?.to_string()));
         match named.map(Path::to_owned).or_else(newest) {
             Some(directory) => OutputDirectory::of(directory, Origin::Found),
-            None => Err(Usage(format!("--resume: nothing to resume in {}; use `--out` to name the directory of the \
-                 sweep", shown(&location)))),
+            None => Err(Usage(format!(
+                "--resume: nothing to resume in {}; use `--out` to name the directory of the \
+                 sweep",
+                shown(&location)
+            ))),
         }
     }
 
@@ -229,7 +232,7 @@ impl OutputDirectory {
         summary: &mut RunSummary,
     ) -> Result<(), Usage> {
         self.put(&format!("{name}.plan"), &record.plan)?;
-        if !lock(&self.kept).admit(summary, ALIKE) {
+        if !lock(&self.kept).admit(summary, SIMILAR_RUNS_MAX) {
             if record.evidence.directory.is_some() {
                 let html_report = self.directory.join(format!("{name}.html"));
                 evidence::write_logs(&evidence::beside(&html_report), record)?;
@@ -255,14 +258,15 @@ impl Drop for OutputDirectory {
 
 /// The default parent of a command's directories: below `reports/out` inside detsim's repository,
 /// and otherwise below `detsim-out` in the current directory.
-fn usual(command: &str) -> PathBuf {
+fn default_parent(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
-    let root = project(&here).map_or_else(|| here.join("detsim-out"), |it| it.join("reports/out"));
+    let root =
+        repository_root(&here).map_or_else(|| here.join("detsim-out"), |it| it.join("reports/out"));
     root.join(command)
 }
 
 /// The root of detsim's own repository, if `here` is inside it.
-fn project(here: &Path) -> Option<&Path> {
+fn repository_root(here: &Path) -> Option<&Path> {
     here.ancestors()
         .find(|above| above.join("scenarios").is_dir() && above.join("reports/src").is_dir())
 }

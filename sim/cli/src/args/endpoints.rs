@@ -84,8 +84,11 @@ impl EndpointArgs {
         let mut have_tls = parsed.iter().map(|it| it.1.unwrap_or(files != ClientFiles::default()));
         let Some(has_tls) = have_tls.next() else { return Ok(None) };
         if have_tls.any(|it| it != has_tls) {
-            return Err(Usage("--endpoints: some URLs use TLS and others do not; write all with `https://`, \
-                 or all with `http://`".to_owned()));
+            return Err(Usage(
+                "--endpoints: some URLs use TLS and others do not; write all with `https://`, \
+                 or all with `http://`"
+                    .to_owned(),
+            ));
         }
         let tls = has_tls.then(|| Tls::of_client(&files)).transpose().map_err(Usage)?;
         Ok(Some(Cluster {

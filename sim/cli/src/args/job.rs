@@ -99,8 +99,10 @@ impl Configure for WorkerArgs {
     fn configure(&self, context: &mut Context) -> Result<(), Usage> {
         let most = context.workers().threads * THREADS_PER_CORE_MAX;
         if self.jobs > Some(most) {
-            eprintln!("--jobs: limited to {most}, because this machine can do at most that many runs \
-                 at a time");
+            eprintln!(
+                "--jobs: limited to {most}, because this machine can do at most that many runs \
+                 at a time"
+            );
         }
         context.threads = self.jobs.map(|jobs| jobs.min(most));
         Ok(())

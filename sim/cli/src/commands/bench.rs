@@ -331,8 +331,11 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let warm_up = take("warm-up=").map(|text| time_or_zero(&text)).transpose()?;
     let client_zone = take("zone=");
     if client_zone.is_some() && command.cluster.rtt.is_empty() {
-        return Err(Usage("--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
-             to the members".to_owned()));
+        return Err(Usage(
+            "--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
+             to the members"
+                .to_owned(),
+        ));
     }
     let format = command.job.format();
     let csv = command.csv.as_deref();
@@ -340,7 +343,9 @@ fn cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let cluster = command.cluster.options(client_zone);
     if faults != OutageArgs::default() {
         if warm_up.is_some() {
-            return Err(Usage("--load: `warm-up=` has no effect with --outages; leave it out".to_owned()));
+            return Err(Usage(
+                "--load: `warm-up=` has no effect with --outages; leave it out".to_owned(),
+            ));
         }
         let options = OutageOptions {
             load,

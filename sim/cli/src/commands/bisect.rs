@@ -59,7 +59,10 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
     let options = &Options { scenario, finding, seeds };
     if let Some(rate) = command.failure_rate {
         let [build] = &builds[..] else {
-            return Err(Usage("--failure-rate tests one build at a time: name exactly one release or binary".to_owned()));
+            return Err(Usage(
+                "--failure-rate tests one build at a time: name exactly one release or binary"
+                    .to_owned(),
+            ));
         };
         let tested = bisect::test_build(context, options, build, rate)?;
         let case = print_build(&tested, &format);

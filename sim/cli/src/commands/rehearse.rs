@@ -116,7 +116,8 @@ struct RunbookArgs {
 }
 
 fn script(text: &str) -> Result<String, String> {
-    let (_, words) = apps::split(text).ok_or("the command is empty, or has a quote that is not closed")?;
+    let (_, words) =
+        apps::split(text).ok_or("the command is empty, or has a quote that is not closed")?;
     let program = &words[0];
     let is_here = Path::new(program).is_file();
     match program.contains('/') {
@@ -139,7 +140,10 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
         |name: &String| !Path::new(name).exists() && (name.contains('=') || is_release(name));
     let (releases, to): (Vec<String>, Vec<String>) = command.to.into_iter().partition(is_server);
     if releases.len() > 1 {
-        return Err(Usage(format!("--to accepts only one release, but got {}", releases.join(" and "))));
+        return Err(Usage(format!(
+            "--to accepts only one release, but got {}",
+            releases.join(" and ")
+        )));
     }
     let options = Options {
         files,

@@ -18,15 +18,16 @@ use crate::output;
 /// How many stacks of each host are printed without `--verbose`.
 const STACKS: usize = 8;
 
-const SENSITIVE: &str = "A member exited unexpectedly or hung, which an attacker may be able to use. \
+const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an attacker may be able to use. \
                          Unless its settings were wrong, report this privately to security@etcd.io.";
 
 /// The options of a plain replay. They conflict with those that write a report or compare two runs.
-const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
+const PLAIN_REPLAY_OPTIONS: [&str; 7] =
+    ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN))]
-#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN).conflicts_with("report"))]
+#[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN_REPLAY_OPTIONS))]
+#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN_REPLAY_OPTIONS).conflicts_with("report"))]
 pub struct Replay {
     /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: Option<String>,
@@ -56,7 +57,7 @@ pub struct Replay {
     ///
     /// The directory must be empty. detsim writes `issue.md` into it. If possible, it adds a script
     /// that shows the bug without detsim, and tries that script on real processes, on loopback.
-    #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN)]
+    #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN_REPLAY_OPTIONS)]
     #[arg(conflicts_with_all = ["report", "comparison"])]
     export: Option<PathBuf>,
     /// Show where the run and OTHER begin to differ.
@@ -153,17 +154,17 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
         let exported = replay::export(context, source, directory)?;
         println!("{}", exported.reproduction);
         if exported.is_sensitive {
-            println!("{SENSITIVE}");
+            println!("{SECURITY_NOTICE}");
         }
         exported.files.iter().for_each(|file| println!("{}", shown(file)));
     } else {
-        return tell(context, source, command);
+        return replay_and_print(context, source, command);
     }
     Ok(interrupt::exit_code(0))
 }
 
 /// Replays the run, prints what happened, and returns the exit code of its verdict.
-fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usage> {
+fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usage> {
     let format = &command.format;
     let options = Options {
         archive: command.archive.clone(),
@@ -188,7 +189,7 @@ fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usag
     }
     comparison.iter().for_each(|line| format.say(line));
     match command.stop_at {
-        Some(moment) => look(command, moment, replayed)?,
+        Some(moment) => inspect(command, moment, replayed)?,
         None if format.json => println!("{}", json_line(record, again)),
         None if record.verdict > Verdict::Accepted => println!("{again}"),
         None if !record.expected.is_empty() => {
@@ -200,7 +201,7 @@ fn tell(context: &Context, source: &Source, command: &Replay) -> Result<u8, Usag
 }
 
 /// Prints the hosts' goroutines and saves their disks, or starts gdb.
-fn look(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usage> {
+fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usage> {
     let job = &replayed.named.job()?;
     let choice = &replayed.named.choice;
     let at = match moment {

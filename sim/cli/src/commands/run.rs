@@ -26,7 +26,7 @@ pub struct Run {
     /// Scenarios by name, groups of them (`partition`), or files. Default: all.
     scenarios: Vec<String>,
     #[command(flatten)]
-    how: RunArgs,
+    run_args: RunArgs,
 }
 
 /// How to run scenarios.
@@ -56,9 +56,9 @@ pub struct RunArgs {
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
     #[command(flatten)]
-    afterwards: ShrinkArgs,
+    shrinking: ShrinkArgs,
     #[command(flatten)]
-    look: ColourArgs,
+    colour_args: ColourArgs,
     /// Write the event trace of a single run to this file, one event per line.
     #[arg(long, value_name = "FILE", hide = true, conflicts_with_all = ["junit", "check_determinism"])]
     trace: Option<PathBuf>,
@@ -74,20 +74,20 @@ impl RunArgs {
             budget: self.budget,
             // With `--json`, each run is printed as soon as it ends, so shrinking could add
             // nothing.
-            shrink: if self.job.format().json { Duration::ZERO } else { self.afterwards.shrink },
+            shrink: if self.job.format().json { Duration::ZERO } else { self.shrinking.shrink },
             is_tour: false,
         }
     }
 }
 
 pub fn run(context: &Context, command: Run) -> Result<u8, Usage> {
-    execute(context, &command.how, &command.how.options(command.scenarios))
+    execute(context, &command.run_args, &command.run_args.options(command.scenarios))
 }
 
 /// Implements `detsim` without a command. This runs the four introductory scenarios of [`tour`], or
 /// all scenarios if the user gives seeds or a budget.
-pub fn default_command(context: &Context, how: &RunArgs) -> Result<u8, Usage> {
-    let mut options = how.options(Vec::new());
+pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usage> {
+    let mut options = run_args.options(Vec::new());
     if options.seeds.is_none() && options.budget.is_none() {
         let library = context.library();
         let tour = tour::scenarios();
@@ -97,42 +97,42 @@ pub fn default_command(context: &Context, how: &RunArgs) -> Result<u8, Usage> {
         options.scenarios = if options.is_tour { tour } else { Vec::new() };
         options.seeds = Some(Seeds::one(1));
     }
-    execute(context, how, &options)
+    execute(context, run_args, &options)
 }
 
-fn execute(context: &Context, how: &RunArgs, options: &Options) -> Result<u8, Usage> {
-    let context = &configured(context, &[&how.world, &how.job, &how.cluster])?;
-    let format = how.job.format();
-    if let Some(file) = &how.trace {
+fn execute(context: &Context, run_args: &RunArgs, options: &Options) -> Result<u8, Usage> {
+    let context = &configured(context, &[&run_args.world, &run_args.job, &run_args.cluster])?;
+    let format = run_args.job.format();
+    if let Some(file) = &run_args.trace {
         let (record, trace) = run::trace(context, options)?;
         write(file, trace.join("\n") + "\n")?;
         return Ok(record.verdict.exit_code());
     }
-    if how.check_determinism {
+    if run_args.check_determinism {
         return check_determinism(context, options, format);
     }
     let done = run::run(context, options)?;
-    let is_toured = options.is_tour && !how.verbose;
+    let is_toured = options.is_tour && !run_args.verbose;
     match tour::screen(&context.program, &done).filter(|_| is_toured) {
         _ if format.json => eprint!("{}", overruled(&done.runs)),
         Some(screen) => print!("{screen}"),
-        None => print(&done, how),
+        None => print(&done, run_args),
     }
     Ok(format.finish(&done.conclusion, || junit(&done.runs, &[])))
 }
 
 /// Prints a table of verdicts, the failures by signature, the report's path, and the command that
 /// replays the worst failure.
-fn print(done: &Runs, how: &RunArgs) {
+fn print(done: &Runs, run_args: &RunArgs) {
     let runs = &done.runs;
-    let colours = how.look.colours();
-    let rows = if how.verbose {
+    let colours = run_args.colour_args.colours();
+    let rows = if run_args.verbose {
         summary::table(runs, colours)
     } else {
         summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours)
     };
     print!("{rows}{}", done.requested.summary(&done.requests()));
-    if let Some(line) = skipped(runs).filter(|_| done.is_long() && !how.verbose) {
+    if let Some(line) = skipped(runs).filter(|_| done.is_long() && !run_args.verbose) {
         println!("{line}");
     }
     if done.planted > 0 {

@@ -53,7 +53,7 @@ pub struct Sweep {
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
     #[command(flatten)]
-    look: ColourArgs,
+    colour_args: ColourArgs,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
@@ -76,7 +76,7 @@ pub struct Nightly {
     #[arg(long, value_name = "N|A..B", value_parser = night_seeds)]
     seeds: Option<NightSeeds>,
     #[command(flatten)]
-    memory: ArchiveArgs,
+    archive_args: ArchiveArgs,
     /// Put the servers, applications, libraries and files of each failure into its bundle. A server
     /// that you have built yourself is always included.
     #[arg(long)]
@@ -107,11 +107,11 @@ pub struct Merge {
     #[command(flatten)]
     report: ReportArgs,
     #[command(flatten)]
-    look: ColourArgs,
+    colour_args: ColourArgs,
     #[command(flatten)]
     criteria: CriteriaArgs,
     #[command(flatten)]
-    memory: ArchiveArgs,
+    archive_args: ArchiveArgs,
 }
 
 /// The options that `sweep` and `nightly` have in common.
@@ -141,7 +141,7 @@ struct SuiteArgs {
     #[arg(long, value_name = "DEFECTS")]
     reproduce: Option<String>,
     #[command(flatten)]
-    afterwards: ShrinkArgs,
+    shrinking: ShrinkArgs,
     /// List the lines of this unified diff that no run executed, including the branches of changed
     /// conditions. The server must be built with the patch.
     #[arg(long, value_name = "FILE")]
@@ -234,7 +234,7 @@ impl SuiteArgs {
             faults,
             reproduce,
             code: CodeOptions { diff, base, no_coverage },
-            shrink: self.afterwards.shrink,
+            shrink: self.shrinking.shrink,
             ..Options::default()
         }
     }
@@ -274,7 +274,8 @@ pub fn sweep(context: &Context, command: Sweep) -> Result<u8, Usage> {
         }
         return Ok(0);
     }
-    let code = print_sweep(&sweep::sweep(context, &options)?, command.job.format(), command.look);
+    let code =
+        print_sweep(&sweep::sweep(context, &options)?, command.job.format(), command.colour_args);
     if interrupt::is_requested() {
         eprintln!("interrupted: not all seeds were run; add `--resume` to the command to continue");
     }
@@ -291,7 +292,7 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
     let options = nightly::Options {
         sweep: command.suite.options(seeds, command.budget),
         count,
-        archive: command.memory.options(),
+        archive: command.archive_args.options(),
         with_files: command.with_files,
     };
     Ok(print_night(&nightly::nightly(&context, &options)?, format))
@@ -300,14 +301,14 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
 pub fn merge(context: &Context, command: Merge) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.report, &command.criteria])?;
     let format = &command.report.format;
-    Ok(match merge::merge(context, &command.directories, &command.memory.options())? {
-        Merged::Sweep(swept) => print_sweep(&swept, format, command.look),
+    Ok(match merge::merge(context, &command.directories, &command.archive_args.options())? {
+        Merged::Sweep(swept) => print_sweep(&swept, format, command.colour_args),
         Merged::Night(nights) => print_night(&nights, format),
     })
 }
 
 /// Prints the result of a sweep, and returns the exit code.
-fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
+fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u8 {
     let Swept { results, goals, incomplete, json, conclusion } = swept;
     let runs = &results.runs;
     incomplete.iter().for_each(|case| eprintln!("{}", case.explanation));
@@ -317,7 +318,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, look: ColourArgs) -> u8 {
         println!("{json}");
         return code;
     }
-    print!("{}", summary::short_table(runs, look.colours()));
+    print!("{}", summary::short_table(runs, colour_args.colours()));
     let directory = shown(&conclusion.directory);
     let failures = summary::failures(runs, &directory);
     if !failures.is_empty() {

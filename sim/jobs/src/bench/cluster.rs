@@ -99,7 +99,9 @@ impl Cluster {
         let mut zones = Vec::<(String, Vec<String>)>::new();
         for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
             if zones.iter().any(|(known, _)| known == zone) {
-                return Err(Usage(format!("--zones: the zone `{zone}` is named twice; name each zone once")));
+                return Err(Usage(format!(
+                    "--zones: the zone `{zone}` is named twice; name each zone once"
+                )));
             }
             let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
             zones.push((zone.clone(), names.collect()));
@@ -201,8 +203,11 @@ fn distances(
                 "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, write `local=`"
             )));
         };
-        let side =
-            |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones")));
+        let side = |zone| {
+            find(zone).ok_or_else(|| {
+                Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones"))
+            })
+        };
         distances.push(([side(one)?, side(other)?], *takes));
     }
     let Some(takes) = options.rtt_of(&Distance::Others) else { return Ok(distances) };

@@ -220,9 +220,11 @@ impl Setup {
         let zones = match &self.leader {
             Some(name) => {
                 let zone = cluster.zones.iter().find(|zone| zone.0 == *name);
-                vec![Some(
-                    zone.ok_or_else(|| Usage(format!("--leader: there is no zone `{name}`; name one of the zones of --zones")))?,
-                )]
+                vec![Some(zone.ok_or_else(|| {
+                    Usage(format!(
+                        "--leader: there is no zone `{name}`; name one of the zones of --zones"
+                    ))
+                })?)]
             }
             None if cluster.is_unequal || cluster.is_spread && is_member => {
                 cluster.zones.iter().map(Some).collect()

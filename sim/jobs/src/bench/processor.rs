@@ -35,12 +35,12 @@ impl Processor {
     pub(super) fn percent(&self) -> Result<NonZeroU32, Usage> {
         match self {
             Processor::Percent(percent) => Ok(*percent),
-            Processor::Like(_) => Err(Usage(NEEDS.to_owned())),
+            Processor::Like(_) => Err(Usage(FIT_REQUIREMENTS.to_owned())),
         }
     }
 }
 
-const NEEDS: &str = "--cores: to fit the speed to the output of etcd's `benchmark`, add `--server`, and \
+const FIT_REQUIREMENTS: &str = "--cores: to fit the speed to the output of etcd's `benchmark`, add `--server`, and \
      describe the load of that benchmark, as with `--load clients=100,reads=0%`. Otherwise give \
      a speed, such as `150%`";
 
@@ -58,7 +58,7 @@ impl Fit {
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
         let real = read(file).in_file(file).about("--cores")?;
         if !Load::read(&setup.load)?.is_closed_loop() {
-            return Err(Usage(NEEDS.to_owned()));
+            return Err(Usage(FIT_REQUIREMENTS.to_owned()));
         }
         context.monitor.note("fitting the speed of the processor");
         // A cost is the inverse of a speed. `time` is the simulated time per request, relative to
@@ -120,12 +120,17 @@ fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let scenario = &short.scenarios(0, context.registry)?[0].scenario;
     let choice = context.choose(scenario)?;
     if !choice.is_deterministic() || !choice.kind().has(Capability::Cores) {
-        return Err(Usage(NEEDS.to_owned()));
+        return Err(Usage(FIT_REQUIREMENTS.to_owned()));
     }
     let record = run_in(&choice, &variant::with_usual_disk(scenario, &choice)?, 1);
     let figures = Run::of(1, &measurement(&record.history)).figures;
     let rate = figures.get(FIGURES[0].1).copied().flatten().filter(|rate| *rate > 0.0);
-    rate.ok_or_else(|| Usage("--cores: cannot fit the speed, because the simulated cluster served no request".to_owned()))
+    rate.ok_or_else(|| {
+        Usage(
+            "--cores: cannot fit the speed, because the simulated cluster served no request"
+                .to_owned(),
+        )
+    })
 }
 
 /// The values of [`FIGURES`] in the output of `benchmark`.
@@ -133,8 +138,11 @@ fn read(file: &Path) -> Result<Vec<f64>, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&bytes);
     if text.contains("Error distribution") {
-        return Err("some requests of that benchmark failed, so it does not show the speed of the \
-             processor; use a run without errors".to_owned());
+        return Err(
+            "some requests of that benchmark failed, so it does not show the speed of the \
+             processor; use a run without errors"
+                .to_owned(),
+        );
     }
     let figure = |(label, .., factor): &(&str, &str, &str, f64)| {
         let values = text.lines().filter_map(|line| line.trim_start().strip_prefix(label));

@@ -20,7 +20,8 @@ use super::usual_error;
 const RECOVERY: Duration = Duration::from_secs(10);
 /// Substrings of the errors that overload can cause. Any other frequent error means that the
 /// measurement is not valid.
-const OF_OVERLOAD: [&str; 4] = ["deadline exceeded", "timed out", "too many requests", "leader"];
+const OVERLOAD_ERRORS: [&str; 4] =
+    ["deadline exceeded", "timed out", "too many requests", "leader"];
 
 /// The first ramp of a script.
 pub(super) struct Ramp {
@@ -106,7 +107,7 @@ impl Ramp {
             _ if !record.verdict.is_green() && !is_long_enough => {
                 Err((record.verdict, RunSummary::of(record).explanation))
             }
-            Some(error) if !OF_OVERLOAD.iter().any(|part| error.contains(part)) => {
+            Some(error) if !OVERLOAD_ERRORS.iter().any(|part| error.contains(part)) => {
                 Err((Verdict::Undecided, format!("requests fail with `{error}`.")))
             }
             _ => Ok(backlog(&record.history, self.warm_up)),

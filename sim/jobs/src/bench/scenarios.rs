@@ -34,7 +34,7 @@ use crate::cases::own_case;
 /// A run with more operations gets no HTML report, because a browser could not display it.
 const REPORT_OPERATIONS_MAX: u64 = 50_000;
 
-const BUSY: &str =
+const BUSY_CLIENTS_NOTE: &str =
     "detsim's own clients used more than half a core, and may have limited the load.";
 
 /// What to measure. Each of the context's servers is measured separately and compared with the
@@ -96,7 +96,8 @@ impl Options {
             [] => context.library().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
                 "a scenario describes its own cluster and load, so options cannot describe them \
-                 too: edit the scenario, or use --variant".into(),
+                 too: edit the scenario, or use --variant"
+                    .into(),
             )),
             named => context.library().select(named),
         };
@@ -182,7 +183,12 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
         // Prefer the same server. Any other also matches, so that a new release can be compared
         // with the old one.
         let found = alike.min_by_key(|it| it.server != now.server).cloned();
-        found.ok_or_else(|| wrong(format!("the baseline has no figures of {}; save a new one with `--json`", now.name())))
+        found.ok_or_else(|| {
+            wrong(format!(
+                "the baseline has no figures of {}; save a new one with `--json`",
+                now.name()
+            ))
+        })
     };
     subjects.iter().map(counterpart).collect()
 }
@@ -219,7 +225,8 @@ fn run_case(case: &Case, seed: u64) -> Done {
             None => Some((
                 Verdict::Undecided,
                 "The saturation point is unknown, because the ramp is inside a `repeat`. Move \
-                 it outside.".to_owned(),
+                 it outside."
+                    .to_owned(),
             )),
         }
     });
@@ -368,7 +375,7 @@ fn measure(
         } else {
             subject.add(run, &requests);
             if !choice.is_deterministic() && 2 * record.cpu_ns > record.history.ended.0 {
-                subject.note(BUSY.to_owned());
+                subject.note(BUSY_CLIENTS_NOTE.to_owned());
             }
         }
         if record.verdict > Verdict::Unmet {

@@ -127,7 +127,7 @@ impl Results<'_> {
                 note.iter().for_each(|note| say(format!("note         {note}")));
                 failed += 1;
                 binary::digest().clone_into(&mut record.binary);
-                say(shown(&self.write_report(&record, &again(context, path))?));
+                say(shown(&self.write_report(&record, &repeat_command(context, path))?));
             }
             if is_judged || !record.verdict.is_green() {
                 self.add(path, &record);
@@ -146,7 +146,7 @@ impl Results<'_> {
     }
 
     fn add(&mut self, path: &Path, record: &RunRecord) {
-        let command = again(self.context, path);
+        let command = repeat_command(self.context, path);
         self.context.monitor.run_ended(record, &command);
         self.cases.push(RunSummary { command, ..RunSummary::of(record) });
     }
@@ -156,15 +156,15 @@ impl Results<'_> {
         self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
     }
 
-    /// Writes the HTML report of a failed check, and returns its path. `again` is the command that
-    /// repeats the check.
-    fn write_report(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
+    /// Writes the HTML report of a failed check, and returns its path. `repeat_command` is the
+    /// command that repeats the check.
+    fn write_report(&mut self, record: &RunRecord, repeat_command: &str) -> Result<PathBuf, Usage> {
         let directory = match &mut self.directory {
             Some(directory) => directory,
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
         let name = format!("{}.html", directory.free(report_name(record)));
-        directory.put(&name, run_report::html_with_command(record, again))
+        directory.put(&name, run_report::html_with_command(record, repeat_command))
     }
 }
 
@@ -288,6 +288,6 @@ fn report_name(record: &RunRecord) -> String {
 }
 
 /// The command that repeats the check of one file.
-fn again(context: &Context, path: &Path) -> String {
+fn repeat_command(context: &Context, path: &Path) -> String {
     context.command(&["check", &shown(path)], &context.criteria.arguments())
 }

@@ -185,24 +185,26 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let choice = choice.of(&scenario.name).with_checkpoints();
     let scenario = draw(&choice, &scenario, seed)?.into_owned();
     let gate = Gate::of(&context.criteria, Some(&scenario))?;
-    let whole = uninterrupted(&scenario, options, &choice)?;
-    let scenario = with_heal(scenario, &whole);
+    let crash_free = uninterrupted(&scenario, options, &choice)?;
+    let scenario = with_heal(scenario, &crash_free);
     let operations = operations(&scenario, options, &choice)?;
     let listed = Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}")));
     let name = &scenario.name;
     let listed = listed.join(", ");
     context.monitor.announce(&format!("{name} with seed {seed}: disk operations of {listed}"));
     let mut points = points(&scenario, &operations, options);
-    let scripted = ScriptOperations::of(&whole);
+    let scripted = ScriptOperations::of(&crash_free);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
     if let (Operations::Only(at), true) = (options.at, points.is_empty()) {
-        return Err(Usage(format!("--at: there is no disk operation {at} in the selected members; choose a lower number")));
+        return Err(Usage(format!(
+            "--at: there is no disk operation {at} in the selected members; choose a lower number"
+        )));
     }
 
     let campaign = Campaign::open(context, "enumerate", gate)?;
     let mut done = Enumerated { points: points.len(), ..Enumerated::default() };
     let began = Instant::now();
-    let reference = Uninterrupted::new(&whole);
+    let reference = Uninterrupted::new(&crash_free);
     let compared = |point: &Point<'_>| {
         let mut record = run_in(&choice, &point.scenario, seed);
         compare(&reference, &mut record);
@@ -301,9 +303,9 @@ fn uninterrupted(
 /// Adds a `heal` before the final `converge` of a scenario that injects no fault. Such a scenario
 /// needs no `heal` itself, but the added crash point must be disarmed before recovery can be
 /// checked.
-fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
+fn with_heal(mut scenario: Loaded, crash_free: &RunRecord) -> Loaded {
     let heal = Some(Statement::Do(Action::Heal(None)));
-    let facts = whole.history.facts();
+    let facts = crash_free.history.facts();
     let scenario_end = scenario.script.last_step();
     let lines = &mut scenario.script.lines;
     if let Some(last) = scenario_end
@@ -339,7 +341,7 @@ fn operations(
     let counted = names.into_iter().zip(counts);
     let is_named = |name: &str| options.members.iter().any(|it| it == name);
     // `--at N` means one operation of one process, so it does not select a member's applications.
-    let is_brought = |app: &String| {
+    let is_on_named_member = |app: &String| {
         matches!(options.at, Operations::Every(_))
             && scenario.script.statements().any(|(_, it)| {
                 matches!(it, Statement::App { name, settings }
@@ -347,7 +349,7 @@ fn operations(
             })
     };
     let is_selected =
-        |name: &String| options.members.is_empty() || is_named(name) || is_brought(name);
+        |name: &String| options.members.is_empty() || is_named(name) || is_on_named_member(name);
     Ok(counted.filter(|(name, _)| is_selected(name)).collect())
 }
 
@@ -372,7 +374,7 @@ fn points<'a>(
         };
         for at in (1..=*count as u32).filter(is_selected) {
             points.extend(endings.clone().map(|&ending| {
-                let scenario = with_end(scenario, member, at, ending, options.restart);
+                let scenario = with_crash_point(scenario, member, at, ending, options.restart);
                 Point { member, at, ending, scenario }
             }));
         }
@@ -381,7 +383,13 @@ fn points<'a>(
 }
 
 /// The scenario with a point's `kill-at` line.
-fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
+fn with_crash_point(
+    scenario: &Loaded,
+    member: &str,
+    at: u32,
+    ending: CrashKind,
+    back: Duration,
+) -> Loaded {
     let crash_point =
         Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
     let mut script = scenario.script.clone();

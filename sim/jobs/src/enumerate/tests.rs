@@ -19,7 +19,7 @@ const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\
 #[test]
 fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
     let back = Duration::from_secs(1);
-    let point = with_end(&scenario(SCRIPT), "n1", 7, CrashKind::Torn, back);
+    let point = with_crash_point(&scenario(SCRIPT), "n1", 7, CrashKind::Torn, back);
     assert_eq!(point.name, "a/b@n1-7-torn");
     let text = point.script.to_string();
     let lines: Vec<&str> = text.lines().collect();
@@ -68,8 +68,8 @@ fn members_crash_and_restart_at_every_point() {
     let scenario = scenario(SCRIPT);
     let options = options();
     let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
-    let whole = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
-    let reference = Uninterrupted::new(&whole);
+    let crash_free = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let reference = Uninterrupted::new(&crash_free);
     let mut crashed = 0;
     for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
         let mut record = simulate(&point, 1);
@@ -86,14 +86,14 @@ fn members_crash_and_restart_at_every_point() {
 fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
     let scenario = scenario(SCRIPT);
     let options = options();
-    let whole = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
-    let point = with_end(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
+    let crash_free = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let point = with_crash_point(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
     let mut record = simulate(&point, 1);
     for sample in &mut record.internals.samples {
         sample.revision = 1;
     }
     assert_eq!(record.verdict, Verdict::Passed);
-    compare(&Uninterrupted::new(&whole), &mut record);
+    compare(&Uninterrupted::new(&crash_free), &mut record);
     assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
     assert_eq!(record.signature, "uninterrupted/state-differs");
 }

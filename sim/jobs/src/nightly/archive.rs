@@ -184,7 +184,10 @@ pub fn find_run(
 ) -> Result<(Night, SeedResult), Usage> {
     let nights = Archive::read(directory)?;
     if nights.is_empty() {
-        return Err(Usage(format!("{} holds no archived nightly run; name the `--archive` directory of `detsim nightly`", shown(directory))));
+        return Err(Usage(format!(
+            "{} holds no archived nightly run; name the `--archive` directory of `detsim nightly`",
+            shown(directory)
+        )));
     }
     let runs = runs_of_seed(directory, seed, monitor).map_err(failure_in(directory))?;
     let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
@@ -195,13 +198,16 @@ pub fn find_run(
             let numbered = |number| nights.iter().find(|night| night.number == number);
             match number.map_or(by_seed, numbered) {
                 Some(night) => return Ok((night.clone(), run.clone())),
-                None => "the file of the nightly run that had it was removed from the archive".to_owned(),
+                None => "the file of the nightly run that had it was removed from the archive"
+                    .to_owned(),
             }
         }
         (None, _) if !runs.is_empty() => {
             format!("that seed ran only {}", and(runs.iter().map(name).collect()))
         }
-        (None, Some(night)) => format!("nightly run {} did not run it, or its result was not kept", night.number),
+        (None, Some(night)) => {
+            format!("nightly run {} did not run it, or its result was not kept", night.number)
+        }
         (None, None) => "no nightly run has used that seed".to_owned(),
     };
     Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(directory))))
@@ -279,7 +285,9 @@ fn night_numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
 fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
     match serde_json::from_slice::<Stored<Night>>(json) {
         Ok(Stored { night }) if night.number == number => Ok(night),
-        Ok(Stored { night }) => Err(format!("holds nightly run {}, which does not match its name", night.number)),
+        Ok(Stored { night }) => {
+            Err(format!("holds nightly run {}, which does not match its name", night.number))
+        }
         Err(error) if error.is_eof() => Err("is truncated".to_owned()),
         Err(error) => Err(format!("is corrupt, or has another format: {error}")),
     }

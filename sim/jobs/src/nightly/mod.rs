@@ -151,7 +151,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
             .directory
             .save(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
     }
-    let end = End {
+    let end = FinalPhase {
         context,
         options: &options.archive,
         campaign: &campaign,
@@ -204,7 +204,7 @@ pub(crate) fn merge(
             next_night(&earlier).number
         )));
     }
-    let end = End { context, options, campaign, archive: Some(archive), shard: None };
+    let end = FinalPhase { context, options, campaign, archive: Some(archive), shard: None };
     Ok(end.conclude(earlier, night, recorder))
 }
 
@@ -242,7 +242,11 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
         night.is_blind |= part.is_blind;
         night.found_defect = part.found_defect.max(night.found_defect.clone());
     }
-    let night = joined.ok_or_else(|| Usage(format!("no shard has a readable {SHARD}, so none has finished; run the shards again")))?;
+    let night = joined.ok_or_else(|| {
+        Usage(format!(
+            "no shard has a readable {SHARD}, so none has finished; run the shards again"
+        ))
+    })?;
     Ok(Night { gaps, ..night })
 }
 
@@ -312,7 +316,7 @@ fn save_bundles(
 }
 
 /// The second phase of a nightly run, which totals, archives and reports the results.
-struct End<'a> {
+struct FinalPhase<'a> {
     context: &'a Context,
     options: &'a ArchiveOptions,
     campaign: &'a Campaign,
@@ -321,7 +325,7 @@ struct End<'a> {
     shard: Option<String>,
 }
 
-impl End<'_> {
+impl FinalPhase<'_> {
     /// Adds the results to `night`, archives it after the earlier `nights`, and writes the reports.
     fn conclude(
         self,

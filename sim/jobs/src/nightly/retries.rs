@@ -42,8 +42,11 @@ pub fn retry(
         }
         let Some(scripts) = scripts(context, suite, known.failure, recorder) else { continue };
         let Some(last) = scripts.last() else {
-            night.remarks.push(format!("the earlier failure {} was not retried, because this build of detsim cannot \
-                 read its scenario", known.name));
+            night.remarks.push(format!(
+                "the earlier failure {} was not retried, because this build of detsim cannot \
+                 read its scenario",
+                known.name
+            ));
             continue;
         };
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
@@ -62,7 +65,7 @@ pub fn retry(
                 if is_same(known.name, known.failure, &name, again.verdict) && !has_recurred {
                     has_recurred = true;
                     night.failures.insert(known.name.to_owned(), recurred(known.failure, again));
-                } else if is_of_server(again.verdict) {
+                } else if is_server_bug(again.verdict) {
                     night.failures.entry(name).or_insert(again);
                 }
             }
@@ -97,11 +100,11 @@ fn scripts(
     if failure.verdict == Verdict::Undecided {
         return None;
     }
-    let is_its = |name: &str| suite.choice.test(name) == failure.test;
+    let is_same_test = |name: &str| suite.choice.test(name) == failure.test;
     let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
     let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
-    let Some(scenario) = suite.scenarios.iter().find(|it| is_its(&it.name)) else {
-        let has_plan = suite.generates && is_its(sweep::NAME) && !failure.plan.is_empty();
+    let Some(scenario) = suite.scenarios.iter().find(|it| is_same_test(&it.name)) else {
+        let has_plan = suite.generates && is_same_test(sweep::NAME) && !failure.plan.is_empty();
         let generated = plan.map(|script| Loaded::generated(script, context.registry));
         return has_plan.then(|| Vec::from_iter(generated));
     };
@@ -136,7 +139,7 @@ fn failing<'a>(
             .iter()
             .any(|it| is_same(name, known, &failure_name(it.failure(), &known.test), it.verdict));
         has_recurred.fetch_or(is_known, Ordering::Relaxed);
-        (is_known || is_of_server(record.verdict)).then_some((scenario, record))
+        (is_known || is_server_bug(record.verdict)).then_some((scenario, record))
     };
     let left = runs.iter().take_while(|_| !has_recurred.load(Ordering::Relaxed));
     context.monitor.note(&format!("retrying {name}"));
@@ -152,7 +155,7 @@ fn is_same(known_name: &str, known: &Failure, name: &str, verdict: Verdict) -> b
 
 /// Whether a verdict shows a bug in the server, whatever the script. A failed expectation does not:
 /// a shrunk scenario's expectation may be wrong for another seed.
-fn is_of_server(verdict: Verdict) -> bool {
+fn is_server_bug(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Liveness | Verdict::Crash | Verdict::Safety)
 }
 

@@ -28,7 +28,7 @@ use detsim_results::run_summary;
 pub use self::sweep::sweep;
 
 /// The minimum number of seeds that must pass with the trigger off.
-const QUIET_SEEDS: u64 = 5;
+const CONTROL_SEEDS: u64 = 5;
 
 /// The values of `Mechanism:`, which say how a planted bug relates to the historical bug of etcd
 /// that it imitates.
@@ -67,7 +67,7 @@ fn require_defects() -> Result<(), Usage> {
 pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
     let scenarios = chosen(context, selected)?;
     let mut found = 0;
-    let mut silent = 0;
+    let mut passing_controls = 0;
     let mut hidden = 0;
     let mut shares = MARKS.map(|mark| (mark, 0, 0));
     for scenario in &scenarios {
@@ -84,14 +84,16 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
             context.monitor.announce(&format!("{:32} HIDDEN by {change}", scenario.name));
             hidden += 1;
         }
-        let seeds = search.seeds.clamp(QUIET_SEEDS, 4 * QUIET_SEEDS);
-        let mut is_silent = true;
-        for (what, quiet) in [("trigger", untriggered(scenario)?), ("defect", sound(scenario)?)] {
-            let heard = first_finding(&quiet, seeds);
-            is_silent &= heard.is_none();
-            context.monitor.announce(&control_row(scenario, what, heard.as_ref()));
+        let seeds = search.seeds.clamp(CONTROL_SEEDS, 4 * CONTROL_SEEDS);
+        let mut controls_pass = true;
+        for (what, quiet) in
+            [("trigger", without_trigger(scenario)?), ("defect", without_bug(scenario)?)]
+        {
+            let failure = first_finding(&quiet, seeds);
+            controls_pass &= failure.is_none();
+            context.monitor.announce(&control_row(scenario, what, failure.as_ref()));
         }
-        silent += usize::from(is_silent);
+        passing_controls += usize::from(controls_pass);
     }
     let shares = shares.map(|(mark, found, of)| format!("{mark} {found} of {of}"));
     context.monitor.announce(&format!(
@@ -99,7 +101,7 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
         scenarios.len(),
         shares.join(", ")
     ));
-    Ok(found == scenarios.len() && silent == scenarios.len() && hidden == 0)
+    Ok(found == scenarios.len() && passing_controls == scenarios.len() && hidden == 0)
 }
 
 /// Finds every planted bug, shrinks its failing run within the time `each`, and reports the size
@@ -113,7 +115,7 @@ pub fn shrink(
     let scenarios = chosen(context, selected)?;
     let mut lines = Vec::new();
     let mut seconds = Vec::new();
-    let mut strays = 0;
+    let mut fail_without_bug = 0;
     for scenario in &scenarios {
         let claim = claim_of(scenario)?;
         let Some(record) = search(scenario, &claim, budget).found else {
@@ -125,25 +127,25 @@ pub fn shrink(
         seconds.push(began.elapsed().as_secs());
         let Shrunk { script, record, ingredients, .. } = small;
         lines.push(script.lines.iter().filter(|line| line.statement.is_some()).count() as u64);
-        let without = sound(&scenario.with_script(script))?;
-        let is_silent = simulate(&without, record.seed).verdict == Verdict::Passed;
-        strays += u64::from(!is_silent);
+        let without = without_bug(&scenario.with_script(script))?;
+        let controls_pass = simulate(&without, record.seed).verdict == Verdict::Passed;
+        fail_without_bug += u64::from(!controls_pass);
         context.monitor.announce(&format!(
             "{:32} {:3} lines after {:3} s: {}{}",
             scenario.name,
             lines[lines.len() - 1],
             seconds[seconds.len() - 1],
             ingredients,
-            if is_silent { "" } else { "; FAILS WITHOUT ITS BUG" }
+            if controls_pass { "" } else { "; FAILS WITHOUT ITS BUG" }
         ));
     }
     context.monitor.announce(&format!(
-        "median of {}: {} lines after {} s; {strays} failed without the bug",
+        "median of {}: {} lines after {} s; {fail_without_bug} failed without the bug",
         lines.len(),
         median(&mut lines),
         median(&mut seconds)
     ));
-    Ok(strays == 0)
+    Ok(fail_without_bug == 0)
 }
 
 /// Reports the signatures of each planted bug's first `seeds` failing runs, or of as many as fit
@@ -203,7 +205,9 @@ fn chosen(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> 
 /// The value of a scenario's `option planted=`.
 fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
     let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
-    planted.ok_or_else(|| Usage(format!("{} plants no bug: it lacks the line `option planted=NAME`", scenario.name)))
+    planted.ok_or_else(|| {
+        Usage(format!("{} plants no bug: it lacks the line `option planted=NAME`", scenario.name))
+    })
 }
 
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
@@ -260,7 +264,7 @@ fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
 }
 
 /// Returns the scenario with its bug, but without the faults that trigger the bug.
-fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
+fn without_trigger(scenario: &Loaded) -> Result<Loaded, Usage> {
     let name = format!("{} without its trigger", scenario.name);
     let quiet = |line: &str| match line.split_once(" # quiet:") {
         Some((_, instead)) => instead.trim().to_owned(),
@@ -271,7 +275,7 @@ fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
 }
 
 /// Returns the scenario without its planted bug.
-fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
+fn without_bug(scenario: &Loaded) -> Result<Loaded, Usage> {
     let is_kept = |word: &&str| !word.starts_with("planted=");
     let whole = |line: &str| {
         if line.starts_with("option ") {
@@ -304,9 +308,9 @@ fn search_row(scenario: &Loaded, defect: &str, search: &Search) -> String {
     }
 }
 
-fn control_row(scenario: &Loaded, without: &str, heard: Option<&RunRecord>) -> String {
+fn control_row(scenario: &Loaded, without: &str, failure: Option<&RunRecord>) -> String {
     let name = &scenario.name;
-    match heard {
+    match failure {
         None => format!("{name:32} no failure without its {without}"),
         Some(record) => format!(
             "{name:32} DOES NOT PASS without its {without}: {} {} with seed {}",

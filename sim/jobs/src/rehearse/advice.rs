@@ -152,11 +152,11 @@ impl Subject<'_> {
                 );
                 all.push(Concern::warning(why, self.more_members()));
             }
-            Step::FullRestart => all.extend(self.hasty_start()),
+            Step::FullRestart => all.extend(self.short_start_timeout()),
             Step::SlowDisk => all.extend(self.tight_timeouts()),
             Step::Quota => all.extend(Growth::of(self).concerns()),
             Step::Defragmentation => {
-                all.extend(self.probes().filter_map(|probe| self.impatient(probe)))
+                all.extend(self.probes().filter_map(|probe| self.strict_probe(probe)))
             }
             Step::Expiry => {
                 if let Some((file, days @ 0..SOON_DAYS)) = self.deployment.first_expiry() {
@@ -183,7 +183,7 @@ impl Subject<'_> {
                 );
             }
             Step::Change | Step::Upgrade if self.versions(step)[1].server > 0 => {
-                all.extend(self.upgrade_duties());
+                all.extend(self.upgrade_requirements());
             }
             Step::Settings => {
                 all.extend(settings::concerns(self.deployment, self.releases()));
@@ -195,7 +195,7 @@ impl Subject<'_> {
     }
 
     /// The requirements of etcd's upgrade guides that a run on test data cannot check.
-    fn upgrade_duties(&self) -> Option<Concern> {
+    fn upgrade_requirements(&self) -> Option<Concern> {
         let (old, new) = self.minors()?;
         if old.abs_diff(new) > 1 {
             let action = "Change the release by one minor version at a time.";
@@ -214,21 +214,21 @@ impl Subject<'_> {
 
     /// Warns if systemd's start timeout is too short. With `Type=notify`, systemd would then kill a
     /// member that is still reading its database.
-    fn hasty_start(&self) -> Option<Concern> {
+    fn short_start_timeout(&self) -> Option<Concern> {
         // etcd reads the file twice: once to rebuild bbolt's free list, and once to build its key
         // index.
         let takes = self.time_to_copy() * 2;
-        let is_hasty = |member: &&Member| {
+        let is_too_short = |member: &&Member| {
             let timeout = member.launcher.start_timeout.unwrap_or(Duration::from_secs(90));
             member.launcher.exec_start.is_some() && !member.launcher.is_simple && timeout < takes
         };
-        let hasty = Vec::from_iter(self.understood().iter().filter(is_hasty));
+        let affected = Vec::from_iter(self.understood().iter().filter(is_too_short));
         let why = format!(
             "{}: With a full database, a start can take {} s. systemd then kills etcd each time.",
-            hasty.first()?.place,
+            affected.first()?.place,
             takes.as_secs()
         );
-        let unset = hasty.iter().filter(|it| it.launcher.start_timeout.is_none());
+        let unset = affected.iter().filter(|it| it.launcher.start_timeout.is_none());
         let starts = unset.filter_map(|it| it.launcher.exec_start.as_ref());
         let edits = starts.map(|it| it.insert("ExecStart", "TimeoutStartSec=infinity"));
         Some(Concern::warning(why, Remedy::new("Set TimeoutStartSec to infinity.", edits)))
@@ -242,7 +242,7 @@ impl Subject<'_> {
         let is_slow = observed.exceeds(self.conditions.max_outage);
         let remedy = match step {
             _ if self.lost_data(step).is_some() => return Vec::new(),
-            _ if observed.was_restarted_by_probe => self.milder_probes(step),
+            _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
                 let servers = &self.releases()[..if step == Step::Upgrade { 2 } else { 1 }];
                 return settings::concerns(self.deployment, servers)
@@ -430,7 +430,7 @@ impl Subject<'_> {
         ))
     }
 
-    fn milder_probes(&self, step: Step) -> Remedy {
+    fn tolerant_probes(&self, step: Step) -> Remedy {
         let path = if self.is_older_than(5, 11) {
             "/health?exclude=NOSPACE&serializable=true"
         } else {
@@ -453,7 +453,7 @@ impl Subject<'_> {
 
     /// Warns if a liveness probe would restart a member during a defragmentation, in which the
     /// member answers no health check.
-    fn impatient(&self, probe: &Probe) -> Option<Concern> {
+    fn strict_probe(&self, probe: &Probe) -> Option<Concern> {
         let quota = quota(&self.understood()[0]);
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();

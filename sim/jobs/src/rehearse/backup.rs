@@ -63,7 +63,9 @@ impl Backup {
         let (mut held, integrity) = match file::examine(&bytes) {
             Ok(examined) => examined,
             Err(flaw) if is_in_use => {
-                let advice = "A running member is writing to this file: use `etcdctl snapshot save`.".to_owned();
+                let advice =
+                    "A running member is writing to this file: use `etcdctl snapshot save`."
+                        .to_owned();
                 return Ok(Err(Flaw { advice, ..flaw }));
             }
             Err(flaw) => return Ok(Err(flaw)),

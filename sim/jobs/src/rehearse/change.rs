@@ -172,7 +172,8 @@ impl Change {
                 ),
                 Kind::Restart => format!("restart it with {files}"),
             };
-            let order = if group.len() > 1 { ", each after the previous one is healthy" } else { "" };
+            let order =
+                if group.len() > 1 { ", each after the previous one is healthy" } else { "" };
             steps.push(format!("For {names}{order}: {action}."));
         }
         if !self.after.is_empty() {

@@ -186,8 +186,10 @@ impl<'a> Growth<'a> {
                 format!("Set {RETENTION} to {retention}, in the mode periodic."),
                 edits,
             );
-            let remedy = remedy.then("Clients can then no longer read or watch older revisions. If a client already \
-                 compacts the history, say so with --load compacted-every=TIME instead.");
+            let remedy = remedy.then(
+                "Clients can then no longer read or watch older revisions. If a client already \
+                 compacts the history, say so with --load compacted-every=TIME instead.",
+            );
             all.push(Concern {
                 why: format!("{} {}", self.retention(), self.forecast()),
                 is_fatal,

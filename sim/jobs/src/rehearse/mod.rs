@@ -132,12 +132,12 @@ impl Options {
         let is_selected = |step: &Step| {
             self.only.is_empty() || self.names(*step) || step.is_change() && !self.to.is_empty()
         };
-        let needs_past = |step: &Step| {
+        let needs_ageing = |step: &Step| {
             is_selected(step) && ![Step::FirstStart, Step::Backup, Step::Settings].contains(step)
         };
         let is_needed = |step: &Step| match step {
             Step::FirstStart => true,
-            Step::Ageing => Step::ALL.iter().any(needs_past),
+            Step::Ageing => Step::ALL.iter().any(needs_ageing),
             Step::RestartsOnly | Step::Change => !self.to.is_empty(),
             _ => is_selected(step),
         };
@@ -174,7 +174,10 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
     let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) else {
         return Ok(());
     };
-    Err(Usage(format!("--accept: there is no step `{name}`; the steps are `{}`", STEPS.join("`, `"))))
+    Err(Usage(format!(
+        "--accept: there is no step `{name}`; the steps are `{}`",
+        STEPS.join("`, `")
+    )))
 }
 
 /// Rehearses, and writes the report. Before the first run, it announces the cluster to the monitor.
@@ -393,7 +396,9 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
 fn withdraw_patch(decision: &mut Decision) {
     let edits = std::mem::take(&mut decision.patched).join(" ");
     if !edits.is_empty() {
-        decision.procedure.push(format!("This change was rehearsed, and did not fix the problem: {edits}"));
+        decision
+            .procedure
+            .push(format!("This change was rehearsed, and did not fix the problem: {edits}"));
     }
 }
 
@@ -482,7 +487,9 @@ fn choice(
         }
         if !tool.is_file() {
             let tool = shown(&tool);
-            return Err(Usage(format!("a rehearsal restores snapshots with {tool}, but that file is missing: install it")));
+            return Err(Usage(format!(
+                "a rehearsal restores snapshots with {tool}, but that file is missing: install it"
+            )));
         }
     }
     Ok(choice)

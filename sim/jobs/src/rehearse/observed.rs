@@ -52,7 +52,8 @@ impl Observed {
         let mut seen = match scripts.failure().filter(|_| run.primary().is_some()) {
             Some(failure) => vec![failure],
             None => {
-                let all = failure(run).into_iter().chain(exits.clone().or_else(|| complaint(run)));
+                let all =
+                    failure(run).into_iter().chain(exits.clone().or_else(|| connection_error(run)));
                 Vec::from_iter(all.reduce(|failure, cause| format!("{failure} {cause}")))
             }
         };
@@ -112,22 +113,22 @@ fn failure(run: &RunRecord) -> Option<String> {
     if let Some(probe) = run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe)) {
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
     }
-    let is_told = primary.severity == Severity::Crash && exits(run).is_some();
+    let is_reported_as_exit = primary.severity == Severity::Crash && exits(run).is_some();
     match (primary.known_rule(), Diagnosis::of(run)) {
-        _ if is_told => None,
-        (Some(Rule::ExpectRunning), _) => Some(format!("{} stayed down.", culprits(run))),
+        _ if is_reported_as_exit => None,
+        (Some(Rule::ExpectRunning), _) => Some(format!("{} stayed down.", failed_members(run))),
         (Some(Rule::ExpectAnswer), _) if !run.history.apps.is_empty() => {
             Some("The deleted key did not come back.".to_owned())
         }
         (Some(Rule::ExpectReady), _) => {
-            Some(format!("{} did not begin to serve clients.", culprits(run)))
+            Some(format!("{} did not begin to serve clients.", failed_members(run)))
         }
         (_, diagnosis) => diagnosis.map(|it| cut(&without_faults(&it.sentence), 2 * QUOTED_MAX)),
     }
 }
 
 /// Names the members that have exited, or have not served clients since their last start.
-fn culprits(run: &RunRecord) -> String {
+fn failed_members(run: &RunRecord) -> String {
     let history = &run.history;
     let processes = &history.facts().processes;
     let running = processes.running(run.primary().map_or(history.ended, |it| it.at));
@@ -162,7 +163,7 @@ fn exits(run: &RunRecord) -> Option<String> {
 }
 
 /// For a failed step, a sentence with the connection error that the members logged most often.
-fn complaint(run: &RunRecord) -> Option<String> {
+fn connection_error(run: &RunRecord) -> Option<String> {
     run.primary().filter(|it| it.severity != Severity::Safety)?;
     let with = |text: &str| {
         let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));

@@ -47,7 +47,9 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
         }
         passed => {
             let condition = match passed {
-                _ if passed == Outcome::Warning || has_warning => " if you act on the warning below",
+                _ if passed == Outcome::Warning || has_warning => {
+                    " if you act on the warning below"
+                }
                 _ if is_simple && doubt.is_none() => "",
                 _ => " only with the steps below",
             };

@@ -243,17 +243,17 @@ impl<'a> Round<'a> {
             return judged;
         }
         let guesses = self.subject.versions(step).map(|version| &version.deployment.guesses);
-        let guesses = guesses.into_iter().flatten().filter(|guess| step.hangs_on(guess.topic));
+        let guesses = guesses.into_iter().flatten().filter(|guess| step.depends_on(guess.topic));
         let guesses = BTreeSet::from_iter(guesses);
         // A guess about these topics makes the run meaningless. Other guesses assume the best case,
         // so a failure counts in spite of them.
-        let is_open = guesses.iter().any(|guess| match guess.topic {
+        let depends_on_guess = guesses.iter().any(|guess| match guess.topic {
             Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
             Topic::Bootstrap => step != Step::FirstStart,
             _ => false,
         });
         match self.worst(step) {
-            Some(run) => self.judge_run(step, run, is_open, &mut judged),
+            Some(run) => self.judge_run(step, run, depends_on_guess, &mut judged),
             None if step == Step::Settings => judged.worsen(Outcome::Passed),
             None if interrupt::is_requested() => judged.say(Outcome::Undecided, INTERRUPTED),
             None => judged.say(Outcome::Skipped, "The first start did not succeed."),
@@ -297,17 +297,22 @@ impl<'a> Round<'a> {
         self.subject.deployment.guesses.iter().filter(is_new).collect()
     }
 
-    /// Decides the outcome of a step from its worst run. `is_open` means that the run depends on a
-    /// guess, so the step is undecided however the run ended.
-    fn judge_run(&self, step: Step, run: &Run, is_open: bool, judged: &mut Judged) {
+    /// Decides the outcome of a step from its worst run. `depends_on_guess` means that the run
+    /// depends on a guess, so the step is undecided however the run ended.
+    fn judge_run(&self, step: Step, run: &Run, depends_on_guess: bool, judged: &mut Judged) {
         let Run { summary, observed, .. } = run;
         let limit = self.subject.conditions.max_outage;
         self.describe(step, run, &mut judged.row);
         let excuse = (step == Step::Runbook && !summary.verdict.is_green())
             .then(|| observed.scripts.excuse(&self.subject));
         match (summary.verdict, excuse.flatten()) {
-            _ if is_open => return judged.say(Outcome::Undecided, "The result is not reliable, because detsim had to guess a setting that this \
-                 step depends on."),
+            _ if depends_on_guess => {
+                return judged.say(
+                    Outcome::Undecided,
+                    "The result is not reliable, because detsim had to guess a setting that this \
+                 step depends on.",
+                );
+            }
             (Verdict::Skipped | Verdict::Undecided, _) => return judged.worsen(Outcome::Undecided),
             (Verdict::Harness, _) => {
                 judged.verdict = Verdict::Harness;

@@ -50,7 +50,10 @@ impl Runbook {
         );
         (is_foreign && self.restore_script.is_some()).then(|| Guess {
             topic: Topic::Scripts,
-            what: format!("In the rehearsal, your scripts find a systemd unit in place of {}.", launcher.words()),
+            what: format!(
+                "In the rehearsal, your scripts find a systemd unit in place of {}.",
+                launcher.words()
+            ),
             settled_by: "Try your scripts on a test cluster.".to_owned(),
             values: String::new(),
         })

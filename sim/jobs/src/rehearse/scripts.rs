@@ -7,7 +7,7 @@ use super::concern::Concern;
 use super::steps::Subject;
 
 /// The programs that need services which the sandbox lacks.
-const UNSERVED: [&str; 12] = [
+const UNAVAILABLE_PROGRAMS: [&str; 12] = [
     "aws", "curl", "nc", "wget", "az", "ctr", "docker", "gsutil", "kubeadm", "nerdctl", "podman",
     "pgrep",
 ];
@@ -32,7 +32,7 @@ fn program(command: &ScriptCommand) -> &str {
 }
 
 /// Whether a line of a script's output suggests that the sandbox lacks a file or a program.
-fn is_lack(line: &str) -> bool {
+fn suggests_sandbox_limit(line: &str) -> bool {
     let line = line.to_lowercase();
     let has = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
     let lacks_file = line.contains("no such file")
@@ -67,8 +67,10 @@ impl Scripts {
         let last = failed_app
             .and_then(|app| app.commands.iter().rfind(|it| it.has_failed && !it.error.is_empty()));
         let logs = history.apps.iter().filter_map(|app| run.evidence.logs.get(app.host?.0));
-        let printed =
-            logs.flat_map(|log| &log.lines).map(|line| &line.message).find(|line| is_lack(line));
+        let printed = logs
+            .flat_map(|log| &log.lines)
+            .map(|line| &line.message)
+            .find(|line| suggests_sandbox_limit(line));
         let is_unfinished = history
             .exits
             .iter()
@@ -78,7 +80,8 @@ impl Scripts {
                 && (failed_app.is_some() || is_unfinished)
         };
         let unserved = commands().find(|command| {
-            command.has_failed && UNSERVED.contains(&program(command)) || is_stand_in(command)
+            command.has_failed && UNAVAILABLE_PROGRAMS.contains(&program(command))
+                || is_stand_in(command)
         });
         let refused = commands()
             .find(|command| command.has_failed && command.error.contains("in the sandbox"));

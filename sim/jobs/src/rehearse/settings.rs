@@ -68,7 +68,8 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
         Source::Flag if !is_known => format!("makes {version} exit"),
         Source::Flag | Source::Variable if member.file_path().is_some() && flag != CONFIG_FILE => {
             "is ignored, because etcd ignores all flags and variables when it has a \
-             configuration file".to_owned()
+             configuration file"
+                .to_owned()
         }
         // An empty value asks for the default.
         _ if setting.value.is_empty() => return None,

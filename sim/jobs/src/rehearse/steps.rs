@@ -149,7 +149,7 @@ impl Step {
     }
 
     /// Whether the step's verdict can depend on a guess about this topic.
-    pub fn hangs_on(self, topic: Topic) -> bool {
+    pub fn depends_on(self, topic: Topic) -> bool {
         use Step::*;
         match topic {
             Topic::Everything => true,
@@ -159,7 +159,7 @@ impl Step {
                 AdvertisedUrls | SlowDisk | Partition | Quota | Defragmentation | Settings
             ),
             Topic::EmptyDisk => matches!(self, DiskLoss | Replacement | SecondCluster | LostQuorum),
-            Topic::Bootstrap => self == FirstStart || self.hangs_on(Topic::EmptyDisk),
+            Topic::Bootstrap => self == FirstStart || self.depends_on(Topic::EmptyDisk),
             Topic::Certificates => matches!(self, FirstStart | AdvertisedUrls | Expiry | Change),
             Topic::Scripts => self == Runbook,
             Topic::Clients => self == AdvertisedUrls,
@@ -236,7 +236,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether a step begins with an aged cluster.
-    pub fn has_past(&self, step: Step) -> bool {
+    pub fn begins_aged(&self, step: Step) -> bool {
         self.running.filter(|_| step.is_change()).unwrap_or(self).is_aged
     }
 
@@ -373,7 +373,10 @@ impl<'a> Subject<'a> {
         self.backup.filter(|backup| match step {
             Step::Backup => true,
             Step::FirstStart | Step::Quota | Step::Settings => false,
-            _ if !self.has_past(step) || !self.can_log_in() || backup.held.downgrade.is_some() => {
+            _ if !self.begins_aged(step)
+                || !self.can_log_in()
+                || backup.held.downgrade.is_some() =>
+            {
                 false
             }
             _ if self.newer_backup().is_some() => false,
@@ -417,7 +420,10 @@ impl<'a> Subject<'a> {
                     .to_owned()
             }
             Step::Quota => {
-                format!("The step quota runs with test data, and with a quota of only {}.", show_size(SMALL_QUOTA))
+                format!(
+                    "The step quota runs with test data, and with a quota of only {}.",
+                    show_size(SMALL_QUOTA)
+                )
             }
             Step::Ageing if !self.is_aged => {
                 "The step ageing failed, so the other steps begin with a new cluster.".to_owned()

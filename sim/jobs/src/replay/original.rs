@@ -49,13 +49,16 @@ impl Original {
     /// Returns a sentence on a replay that had the same events as this run. `None` unless this run
     /// is from the archive.
     pub fn confirmation(&self, replay: &RunRecord) -> Option<String> {
-        let original = format!("the run that nightly run {} recorded as {}", self.night?, self.result());
+        let original =
+            format!("the run that nightly run {} recorded as {}", self.night?, self.result());
         let replay = RunSummary::of(replay);
         Some(if replay.verdict == self.run.verdict && replay.signature == self.run.signature {
             format!("this reproduces {original}")
         } else {
-            format!("this replay has the same events as {original}, but the checkers now give \
-                 another result")
+            format!(
+                "this replay has the same events as {original}, but the checkers now give \
+                 another result"
+            )
         })
     }
 

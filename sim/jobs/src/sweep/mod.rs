@@ -199,7 +199,9 @@ pub(crate) fn execute(
 ) -> Result<(SweepRecorder, Campaign), Usage> {
     let shard = options.shard.unwrap_or_default();
     if let Some(seeds) = options.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
-        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty; use more seeds or fewer shards")));
+        return Err(Usage(format!(
+            "shard {shard} of the seeds {seeds} is empty; use more seeds or fewer shards"
+        )));
     }
     let repeated = show_percent(options.repeated_per_10k);
     let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).of(suite);
@@ -268,7 +270,7 @@ fn run(
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
     let fixed = fixed.into_iter().filter(left).map(Task::Given);
-    let tasks = fixed.chain(in_turns(given.flatten().filter(left), generated));
+    let tasks = fixed.chain(interleave(given.flatten().filter(left), generated));
     let profile = options.apps.save(&recorder.directory, context.registry);
     let work = |task| {
         let (swept, record) =
@@ -292,7 +294,7 @@ fn run(
 }
 
 /// Interleaves the runs of named and generated scenarios, in the order of their seeds.
-fn in_turns<'a>(
+fn interleave<'a>(
     given: impl Iterator<Item = Job<'a>>,
     mut generated: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = Task<'a>> {

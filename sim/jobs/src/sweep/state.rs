@@ -190,8 +190,10 @@ impl StateFile {
         let other = (then.shard != head.shard).then_some(other);
         if let Some(difference) = then.difference(head).or(other) {
             let path = shown(&path);
-            return Err(Usage(format!("{path} cannot be resumed: {difference}. Use the same options, or begin a new \
-                 sweep in another directory")));
+            return Err(Usage(format!(
+                "{path} cannot be resumed: {difference}. Use the same options, or begin a new \
+                 sweep in another directory"
+            )));
         }
         let state = StateFile::open(path)?;
         // This removes a torn last line, and the line that marks the sweep as finished.
@@ -222,7 +224,9 @@ impl StateFile {
             parts.push(done.head.shard);
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished = done.is_finished && !directory.join(Campaign::UNFINISHED).exists();
-            gaps.extend((!is_finished).then(|| format!("the shard in {} did not finish", shown(directory))));
+            gaps.extend(
+                (!is_finished).then(|| format!("the shard in {} did not finish", shown(directory))),
+            );
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);

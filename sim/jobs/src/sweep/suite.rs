@@ -181,7 +181,10 @@ fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Us
              reproduce=`"
                 .into()
         }
-        _ if known.is_empty() => "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`".to_owned(),
+        _ if known.is_empty() => {
+            "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`"
+                .to_owned()
+        }
         Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
         None => return Ok(()),
     };

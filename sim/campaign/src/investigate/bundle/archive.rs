@@ -80,17 +80,24 @@ impl Archive {
         let mut entries =
             entries(File::open(path).map_err(|it| it.to_string())?).map_err(damaged)?;
         let mut text = |name: &str| {
-            let bytes = entries.remove(name).ok_or_else(|| damaged(format!("it does not contain {name}")))?;
+            let bytes = entries
+                .remove(name)
+                .ok_or_else(|| damaged(format!("it does not contain {name}")))?;
             String::from_utf8(bytes).map_err(|error| damaged(format!("{name}: {error}")))
         };
         let invalid = |error| damaged(format!("{MANIFEST}: {error}"));
         let manifest: serde_json::Value =
             serde_json::from_str(&text(MANIFEST)?).map_err(invalid)?;
         if let Some(newer) = manifest["format"].as_u64().filter(|it| *it > FORMAT) {
-            return Err(format!("the bundle has format {newer}, which this detsim cannot read: upgrade detsim"));
+            return Err(format!(
+                "the bundle has format {newer}, which this detsim cannot read: upgrade detsim"
+            ));
         } else if manifest["format"] == 1 && manifest["inputs"].get(0).is_some() {
-            return Err("the bundle lists its files in format 1, which this detsim cannot read: replay \
-                 it with the detsim that wrote it".to_owned());
+            return Err(
+                "the bundle lists its files in format 1, which this detsim cannot read: replay \
+                 it with the detsim that wrote it"
+                    .to_owned(),
+            );
         }
         let manifest: Manifest = serde_json::from_value(manifest).map_err(invalid)?;
         let plan = text(PLAN)?;
@@ -99,14 +106,18 @@ impl Archive {
         for (name, bytes) in entries {
             let sum = sha256(&bytes);
             if name != format!("files/{sum}") {
-                return Err(damaged(format!("the content of its entry {name:?} does not match the SHA-256 in that name")));
+                return Err(damaged(format!(
+                    "the content of its entry {name:?} does not match the SHA-256 in that name"
+                )));
             }
             files.insert(sum, bytes);
         }
         let inputs = manifest.inputs.iter().flat_map(|it| &it.input.sha256);
         let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
         if let Some(sum) = needed.find(|it| manifest.carries_files && !files.contains_key(*it)) {
-            return Err(damaged(format!("it lacks the file with the SHA-256 {sum:?}, which its manifest lists")));
+            return Err(damaged(format!(
+                "it lacks the file with the SHA-256 {sum:?}, which its manifest lists"
+            )));
         }
         Ok(Archive { manifest, plan, record, files })
     }

@@ -50,11 +50,18 @@ pub fn save(
         return Err(Usage("no bundle was written, because the command was interrupted".to_owned()));
     }
     if record.signature != run.signature {
-        return Err(Usage("no bundle was written, because a replay of the run's plan gave another result".to_owned()));
+        return Err(Usage(
+            "no bundle was written, because a replay of the run's plan gave another result"
+                .to_owned(),
+        ));
     }
     for name in imports(&mut plan) {
-        let missing = || Usage(format!("no bundle was written, because the snapshot {name}, which the run imports, cannot \
-             be opened"));
+        let missing = || {
+            Usage(format!(
+                "no bundle was written, because the snapshot {name}, which the run imports, cannot \
+             be opened"
+            ))
+        };
         choice.inputs.open(name).ok_or_else(missing)?;
     }
     let mut files = BTreeMap::new();
@@ -182,8 +189,11 @@ fn with_carried_files(
         Ok(path)
     };
     if servers.len() != manifest.servers.len() {
-        return Err(Usage("the bundle is damaged: its plan and its manifest list different numbers of server \
-             binaries. Get another copy of it".to_owned()));
+        return Err(Usage(
+            "the bundle is damaged: its plan and its manifest list different numbers of server \
+             binaries. Get another copy of it"
+                .to_owned(),
+        ));
     }
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
@@ -205,7 +215,11 @@ fn with_carried_files(
     choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join("files")));
     for name in imports(plan) {
         let path = choice.inputs.open(name).map(|(path, _)| path);
-        *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain the snapshot {name}, which its plan imports")))?);
+        *name = shown(&path.ok_or_else(|| {
+            Usage(format!(
+                "the bundle does not contain the snapshot {name}, which its plan imports"
+            ))
+        })?);
     }
     Ok(choice)
 }

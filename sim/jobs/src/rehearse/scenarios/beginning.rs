@@ -14,10 +14,10 @@ impl Writer<'_> {
         self.declare();
         match self.subject.data(self.step) {
             _ if self.step == Step::Backup => return,
-            Some(backup) => self.restore_yours(backup),
+            Some(backup) => self.restore_users_backup(backup),
             None => self.lines.extend(self.deployment.first_start(self.patience)),
         }
-        if self.subject.has_past(self.step) && self.step != Step::FirstStart {
+        if self.subject.begins_aged(self.step) && self.step != Step::FirstStart {
             self.age();
         }
         if self.step == Step::Quota {
@@ -86,7 +86,7 @@ impl Writer<'_> {
         self.lines.extend(self.subject.conditions.statements(&self.names));
     }
 
-    pub(super) fn restore_yours(&mut self, backup: &Backup) {
+    pub(super) fn restore_users_backup(&mut self, backup: &Backup) {
         let file = quoted_if_needed(&backup.path.to_string_lossy());
         let skip = if backup.integrity == Integrity::Unhashed { " skip-hash-check" } else { "" };
         let all = self.names.join(" ");
@@ -120,7 +120,7 @@ impl Writer<'_> {
         lines!(self: "repeat 12", "put {KEYS}/past v", "end");
         if let Some((last, member)) = self.deployment.hosts().skip(2).last() {
             self.readd(&last);
-            self.start_as_told(&last, member);
+            self.start_as_new_member(&last, member);
         }
         self.reconfigure();
     }

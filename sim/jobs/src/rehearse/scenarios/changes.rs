@@ -138,12 +138,12 @@ impl Writer<'_> {
         }
         self.members.push((host.to_owned(), member.clone()));
         lines!(self: "member-add {host} learner via={other}", "wait 1s");
-        self.start_as_told(host, member);
+        self.start_as_new_member(host, member);
         lines!(self: "wait 1s", "member-promote {host} via={other}");
     }
 
     /// Starts a member on an empty disk, with the settings that `etcdctl member add` prints.
-    pub(super) fn start_as_told(&mut self, host: &str, member: &Member) {
+    pub(super) fn start_as_new_member(&mut self, host: &str, member: &Member) {
         let listed = initial_cluster(&Vec::from_iter(self.members.iter().map(|it| it.1.clone())));
         let flags = [("initial-cluster-state", "existing"), ("initial-cluster", &listed)];
         self.start_once(host, member, &format!("start {host} wipe"), &flags);

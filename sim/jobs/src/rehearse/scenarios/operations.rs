@@ -28,7 +28,7 @@ impl Writer<'_> {
         let (first, member) = self.members[0].clone();
         self.readd(&first);
         if member.joins() && member.listed().len() != self.names.len() {
-            self.start_as_told(&first, &member);
+            self.start_as_new_member(&first, &member);
         } else {
             lines!(self: "start {first} wipe");
         }
@@ -96,7 +96,7 @@ impl Writer<'_> {
     pub(super) fn backup(&mut self) {
         let backup = self.subject.backup.expect("the step is skipped without one");
         self.lines.push(self.subject.conditions.limited_disks());
-        self.restore_yours(backup);
+        self.restore_users_backup(backup);
         lines!(self: "start all", "expect all ready within=30m");
         if !self.subject.can_log_in() {
             return;

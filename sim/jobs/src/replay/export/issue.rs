@@ -127,9 +127,9 @@ fn steps(report: &Report<'_>) -> String {
     let Report { record, diagnosis, names, operations, end, .. } = report;
     let story = Story::of(record);
     let events = if story.events.len() > STEPS_MAX { &story.lines } else { &story.events };
-    let told = events.iter().filter(|it| ![Topic::Finding, Topic::Service].contains(&it.topic));
-    let told = told.filter(|it| it.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
-    let mut steps = Vec::from_iter(told.map(|event| (event.from, event.describe())));
+    let listed = events.iter().filter(|it| ![Topic::Finding, Topic::Service].contains(&it.topic));
+    let listed = listed.filter(|it| it.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
+    let mut steps = Vec::from_iter(listed.map(|event| (event.from, event.describe())));
     for operation in operations {
         let is_cited = diagnosis.finding.operations.contains(&operation.id);
         if is_cited || operations.len() <= STEPS_MAX {

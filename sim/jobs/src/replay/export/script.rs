@@ -89,10 +89,12 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     }
     if report.operations.len() > REQUESTS_MAX {
         let count = report.operations.len();
-        return Err(format!("the run has {count} requests, which is too many. Shrink it first, with `detsim \
-             shrink`"));
+        return Err(format!(
+            "the run has {count} requests, which is too many. Shrink it first, with `detsim \
+             shrink`"
+        ));
     }
-    let mut events = lives(report)?;
+    let mut events = member_events(report)?;
     for operation in &report.operations {
         events.extend(requests(report, operation, overlaps(report, &events, operation))?);
     }
@@ -142,7 +144,7 @@ fn name(record: &RunRecord, member: MemberIndex) -> String {
 }
 
 /// The starts, signals, restores and elections of the members.
-fn lives(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
+fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
     let record = report.record;
     let facts = record.history.facts();
     let mut events = Vec::new();
@@ -230,7 +232,9 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     if is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
         Ok(format!(" \\\n    {word}"))
     } else {
-        Err(format!("`--{name}={value}` may name a file or an address that the script cannot provide"))
+        Err(format!(
+            "`--{name}={value}` may name a file or an address that the script cannot provide"
+        ))
     }
 }
 

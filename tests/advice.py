@@ -211,7 +211,7 @@ class Cluster:
         assert listed == {(it, self.flag(it, "initial-advertise-peer-urls"), None) for it in files}
 
     def follow_step(self, step):
-        if group := re.match(r"For (.*?)(?:, each when the last is healthy)?: (.*?)\.( A restart.*)?$", step):
+        if group := re.match(r"For (.*?)(?:, each after the previous one is healthy)?: (.*?)\.( A restart.*)?$", step):
             for name in re.split(", | and ", group[1]):
                 self.follow_clauses(name, group[2])
         elif step.startswith("Keep the old URLs, and restart each member so that it also accepts"):

@@ -73,6 +73,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "binary",
             "header",
             "paths",
+            "error",
             "interrupt",
             "memory",
             "progress",

@@ -127,14 +127,14 @@ fn a_plan_that_was_cut_short_is_refused() {
     for end in ["put k", "# The next line", "check all", "all\n# End", "of file"] {
         workdir.write("cut.plan", &plan[..plan.rfind(end).expect(end)]);
         for command in ["replay", "run", "shrink", "fmt"] {
-            workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file was cut short"]);
+            workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file is truncated"]);
         }
     }
     let old = plan[..plan.find("# The next line").unwrap()].replace("format=2", "format=1");
     workdir.write("old.plan", old.trim_end());
-    workdir.check("replay old.plan", 2, &["ends within a line"]);
+    workdir.check("replay old.plan", 2, &["ends in the middle of a line"]);
     workdir.write("old.plan", &old.replace("value=w", "value=v"));
-    workdir.check("replay old.plan", 6, &["whether it was cut short"]);
+    workdir.check("replay old.plan", 6, &["whether the file was truncated"]);
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn merge_fails_on_missing_or_truncated_shards() {
     let lines = std::fs::read(&file).unwrap();
     std::fs::write(file, &lines[..lines.len() - 100]).unwrap();
     let (code, cases) = merge(&["one", "two"]);
-    assert!(code == Some(5) && cases.contains("two was cut short"), "{cases}");
+    assert!(code == Some(5) && cases.contains("two did not finish"), "{cases}");
 }
 
 #[test]

@@ -186,7 +186,7 @@ fn a_bug_report_has_a_script_only_if_that_can_take_each_step() {
 
     for (step, other, reason) in [
         ("kill", "power-loss", "`power-loss n1` has no equivalent"),
-        ("wipe", "wipe log-outputs=/tmp/log", "needs a file or an address"),
+        ("wipe", "wipe log-outputs=/tmp/log", "may name a file or an address"),
     ] {
         let exported = export(&wiped.replace(step, other), step).unwrap();
         assert!(exported.reproduction.contains(reason), "{exported:?}");

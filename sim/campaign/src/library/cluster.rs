@@ -63,9 +63,9 @@ pub fn ignored(named: &[String]) -> Vec<String> {
 )]
 pub fn read(request: Request) -> Result<Deployment, Usage> {
     let now_s = std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
-    Deployment::read(&Request { now_s, ..request }).map_err(|it| {
+    Deployment::read(&Request { now_s, ..request }).map_err(|error| {
         Usage(format!(
-            "{it}\nIf detsim cannot read the files that start your etcd, it can read a running \
+            "{error}\nIf detsim cannot read the files that start your etcd, it can read a running \
              member instead. {RUNNING}"
         ))
     })

@@ -22,12 +22,12 @@ const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an at
                          Unless its settings were wrong, report this privately to security@etcd.io.";
 
 /// The options of a plain replay. They conflict with those that write a report or compare two runs.
-const PLAIN_REPLAY_OPTIONS: [&str; 7] =
+const PLAIN: [&str; 7] =
     ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN_REPLAY_OPTIONS))]
-#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN_REPLAY_OPTIONS).conflicts_with("report"))]
+#[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN))]
+#[command(group = ArgGroup::new("comparison").multiple(true).conflicts_with_all(PLAIN).conflicts_with("report"))]
 pub struct Replay {
     /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: Option<String>,
@@ -57,7 +57,7 @@ pub struct Replay {
     ///
     /// The directory must be empty. detsim writes `issue.md` into it. If possible, it adds a script
     /// that shows the bug without detsim, and tries that script on real processes, on loopback.
-    #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN_REPLAY_OPTIONS)]
+    #[arg(long, value_name = "DIR", conflicts_with_all = PLAIN)]
     #[arg(conflicts_with_all = ["report", "comparison"])]
     export: Option<PathBuf>,
     /// Show where the run and OTHER begin to differ.

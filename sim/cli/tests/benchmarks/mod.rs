@@ -136,7 +136,7 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     bench("--sync 9ms --baseline then --seeds 1..1").says(6, "too few runs");
     bench("--sync 1ms..5ms --baseline then --load reads=100%")
         .says(6, "cannot be compared in write p50");
-    bench("--load 9/s --baseline then").says(2, "it has no figures of load 9/s");
+    bench("--load 9/s --baseline then").says(2, "the baseline has no figures of load 9/s");
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn the_statistics_of_a_sweep_say_that_it_was_interrupted() {
     interrupted(&workdir, "sweep good -j1 --out out", has_runs);
     assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], true);
     workdir.check("merge out --out merged", 5, &[]);
-    assert_eq!(read_json(&workdir, "merged/sweep.json")["gaps"][0], "out was cut short");
+    assert_eq!(read_json(&workdir, "merged/sweep.json")["gaps"][0], "out did not finish");
     workdir.check("sweep good --seeds 1..2 --out out --resume", 0, &[]);
     assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], false);
 }
@@ -182,7 +182,7 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
     workdir.check(line, 0, &["resuming after", "Night 1: green"]);
     // As if it had been killed after its sweep, while it replayed earlier failures.
     workdir.write("out/unfinished.json", &unfinished);
-    workdir.check("merge out", 5, &["out was cut short"]);
+    workdir.check("merge out", 5, &["out did not finish"]);
 }
 
 #[test]

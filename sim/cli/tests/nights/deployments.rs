@@ -21,7 +21,7 @@ fn deployment_files_need_a_release_and_an_unreadable_one_says_how_it_was_taken()
     let (workdir, _) = with_unit("night-release");
     workdir.check("nightly etcd.service --seeds 1", 2, &["name the release that you run"]);
     workdir.write("etcd.service", "[Service]\nUser=etcd\n");
-    workdir.check("nightly etcd.service --seeds 1", 2, &["is read as a deployment", "ExecStart"]);
+    workdir.check("nightly etcd.service --seeds 1", 2, &["read it as a deployment", "ExecStart"]);
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
     workdir.night(7, &["Its mute does not cover `get k; expect value=w # occurrence 2`"]);
 
     workdir.write("ci/bad.scenario", PASSES);
-    workdir.night(0, &["Night 7: green, no failure", "Resolved: ", "no longer mutes it"]);
+    workdir.night(0, &["Night 7: green, no failure", "Resolved: ", "no longer mutes anything"]);
     workdir.write("ci/bad.scenario", FAILS);
     let printed = workdir.night(7, &["Night 8: red, 1 recurring failure", "Its mute ended"]);
     let line = printed.lines().find(|line| line.contains("# seen in night 8")).unwrap();
@@ -199,7 +199,7 @@ fn shards_are_merged_into_one_night() {
     workdir.check("merge one two --out all", 0, &["Night 1: green", "runs: 9, seeds: 1..4"]);
     assert!(workdir.0.join("all/bad-1.html").is_file());
     workdir.night(0, &["Night 2: green", "seeds: 5..8"]);
-    workdir.check("merge one two", 2, &["shards of night 1, but the archive"]);
+    workdir.check("merge one two", 2, &["shards of nightly run 1, but the archive"]);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn the_archived_plans_of_generated_scenarios_are_replayed() {
     }});
     fs::create_dir_all(workdir.0.join("detsim-archive/nights")).unwrap();
     workdir.write("detsim-archive/nights/00001.json", &night.to_string());
-    let parts = ["Night 2: red", "seeds 41..41", "only in a retry", "cannot replay a/outdated"];
+    let parts = ["Night 2: red", "seeds 41..41", "only in a retry", "a/outdated was not retried"];
     workdir.check("nightly --seeds 1 --faults 1s", 7, &parts);
     workdir.check("replay detsim-out/sweep/1/swarm-0.plan", 7, &[]);
 }

@@ -44,9 +44,9 @@ fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted(
         with("4ms..6ms", 0, &[&format!("Night {number}: green, no failure"), "write p50"]);
     }
     let cause =
-        "The first bad night was 4, when the scenario changed (it had `sync-latency=4ms..6ms`";
+        "became worse in nightly run 4, when the scenario changed (it had `sync-latency=4ms..6ms`";
     with("5ms..7ms", 7, &["New failure: performance/regression", "write p50 went from", cause]);
-    let printed = with("5ms..7ms", 7, &["Ongoing failure", "than in night 1", cause]);
+    let printed = with("5ms..7ms", 7, &["Ongoing failure", "than in nightly run 1", cause]);
     let command = printed.lines().find_map(|line| line.strip_prefix("  detsim ")).unwrap();
     workdir.check(command, 7, &["This is a regression"]);
     with("4ms..6ms", 0, &["Resolved: performance/regression"]);
@@ -56,11 +56,11 @@ fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted(
     with("5ms..7ms", 7, &["Recurring failure"]);
     workdir.write("detsim-muted.txt", "performance/regression in load.scenario");
     with("5ms..7ms", 0, &["Night 8: green, no failure", "Accepted as the new baseline"]);
-    with("7ms..9ms", 7, &["than in night 7"]);
+    with("7ms..9ms", 7, &["than in nightly run 7"]);
 
     // A gain raises the baseline.
     with("1ms..2ms", 0, &[]);
-    with("4ms..6ms", 7, &["than in night 10"]);
+    with("4ms..6ms", 7, &["than in nightly run 10"]);
 
     // Figures of another simulation version are no baseline.
     let file = "detsim-archive/nights/00011.json";

@@ -20,25 +20,25 @@ fn a_replay_says_whether_it_has_reproduced_a_nights_run() {
     let replay = |run: &str, code, parts: &[&str]| {
         workdir.check(&format!("replay {run} --archive detsim-archive"), code, parts)
     };
-    replay("ci/bad.scenario --seed 1", 2, &["detsim-archive holds no archived night"]);
+    replay("ci/bad.scenario --seed 1", 2, &["detsim-archive holds no archived nightly run"]);
     assert!(!workdir.0.join("detsim-archive").exists());
     workdir.write("ci/fixed.scenario", &format!("seed 2\n{PASSES}"));
     workdir.night(7, &[]);
     workdir.night(7, &[]);
-    replay("ci/bad.scenario --seed 6", 7, &["reproduces the run that night 2 recorded as unmet"]);
-    replay("./ci/good.scenario --seed 2", 0, &["reproduces the run that night 1"]);
-    replay("ci/fixed.scenario", 0, &["reproduces the run that night 2"]);
-    replay("ci/good.scenario --seed 9", 2, &["no night has had that seed"]);
+    replay("ci/bad.scenario --seed 6", 7, &["reproduces the run that nightly run 2 recorded as unmet"]);
+    replay("./ci/good.scenario --seed 2", 0, &["reproduces the run that nightly run 1"]);
+    replay("ci/fixed.scenario", 0, &["reproduces the run that nightly run 2"]);
+    replay("ci/good.scenario --seed 9", 2, &["no nightly run has used that seed"]);
     replay("swarm --seed 3", 2, &["that seed ran only ci/bad.scenario and ci/good.scenario"]);
 
     workdir.write(
         "ci/good.scenario",
         &PASSES.replace("check", "expect finding restores/shared-cluster\ncheck"),
     );
-    replay("ci/good.scenario --seed 2", 7, &["as passed, but they are now judged differently"]);
+    replay("ci/good.scenario --seed 2", 7, &["as passed, but the checkers now give another result"]);
     workdir.write("ci/good.scenario", PASSES);
     workdir.write("ci/bad.scenario", PASSES);
-    replay("ci/bad.scenario --seed 6", 6, &["differs from", "as unmet expect/answer in night 2"]);
+    replay("ci/bad.scenario --seed 6", 6, &["differs from", "as unmet expect/answer in nightly run 2"]);
 
     // An equal trace proves the replay, whichever version has recorded it.
     let [own, other] = builds(&workdir).map(String::from);

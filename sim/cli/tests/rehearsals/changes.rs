@@ -66,7 +66,7 @@ fn the_tag_of_an_image_changes_the_release() {
         Done::of(&workdir, &format!("rehearse {old}.yaml --to {new}.yaml --only settings"))
     };
     change("3.6", "3.7").assert(0, &["The change is safe. ", "you can roll back"]);
-    change("3.5", "3.6").assert(0, &["if you heed the warning", "etcdutl check v2store"]);
+    change("3.5", "3.6").assert(0, &["if you act on the warning", "etcdutl check v2store"]);
     change("3.7", "3.6").assert(0, &["only with the steps below", "downgrade enable 3.6"]);
     change("3.5", "3.7").assert(7, &["is not safe", "one minor version at a time"]);
 }

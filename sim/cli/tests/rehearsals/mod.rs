@@ -151,7 +151,7 @@ fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
         &[
             "etcd.conf.yml:11: experimental-initial-corrupt-check is ignored by etcd 3.7",
             "etcd.conf.yml:13: snapshot-cuont is ignored by etcd 3.6",
-            "etcd.service:2: ETCD_QUOTA_BACKEND_BYTES is ignored, as are all flags",
+            "etcd.service:2: ETCD_QUOTA_BACKEND_BYTES is ignored, because etcd ignores all flags",
         ],
     );
 }
@@ -202,7 +202,7 @@ fn a_data_directory_is_restored_with_a_warning_and_left_as_it_is() {
     database.resize(1 << 16, 0);
     std::fs::create_dir_all(workdir.0.join("data/member/snap")).unwrap();
     write(&workdir, "data/member/snap/db", &database);
-    restore(&workdir, "data").assert(0, &["This is a member's database"]);
+    restore(&workdir, "data").assert(0, &["a copy of a member's database"]);
     assert_eq!(std::fs::read(workdir.0.join("data/member/snap/db")).unwrap(), database);
 }
 

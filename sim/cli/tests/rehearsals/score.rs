@@ -76,6 +76,6 @@ fn sound_files_pass_strictly() {
         // Only the unit shows all that matters: the others name an image, or no launcher.
         let answer = if name == "etcd.service" { "Nothing needs" } else { "could not see every" };
         Done::of(workdir, &format!("rehearse {name} --server etcd=3.6 --fail-on caveats{options}"))
-            .assert(0, &[answer, "a lock was lost", "highest Raft index"]);
+            .assert(0, &[answer, "a client lost its lock", "highest Raft index"]);
     });
 }

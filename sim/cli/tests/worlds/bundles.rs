@@ -51,10 +51,10 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
     for (change, expected) in [
         ("head -c -4 ../it.bundle", "the bundle is damaged"),
         ("echo text", "the bundle is damaged"),
-        ("printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .", "its plan has choices"),
-        ("rm run.plan; tar -cz *", "it has no run.plan"),
-        ("echo '{\"format\":3}' >manifest.json; tar -cz *", "format 3, and needs a newer detsim"),
-        ("touch ../x; tar -czP * ../x", "its entry \"../x\" is not named by its SHA-256"),
+        ("printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .", "its plan has random choices"),
+        ("rm run.plan; tar -cz *", "it does not contain run.plan"),
+        ("echo '{\"format\":3}' >manifest.json; tar -cz *", "format 3, which this detsim cannot read"),
+        ("touch ../x; tar -czP * ../x", "its entry \"../x\" does not match the SHA-256"),
         ("ln -s run.plan link; tar -cz *", "its entry \"link\" is not a plain file"),
     ] {
         let unpack = "rm -rf in detsim-out; mkdir in; cd in; tar -xf ../it.bundle";

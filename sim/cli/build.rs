@@ -1,4 +1,4 @@
-//! Sets how the binary is linked, and tells it its commit.
+//! Sets the linker options of the binary, and passes it the commit from which it is built.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,11 +12,12 @@ fn main() {
     }
     if let Some(commit) = git(&["rev-parse", "--short=12", "HEAD"]) {
         println!("cargo::rustc-env=DETSIM_COMMIT={commit}");
-        // A branch has no file while it is packed, but the log of `HEAD` grows with each commit.
+        // A packed branch has no file of its own, so also watch the log of `HEAD`, which grows with
+        // each commit.
         let branch = git(&["symbolic-ref", "HEAD"]);
         for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
             let path = git(&["rev-parse", "--git-path", name]);
-            // A missing file would always count as changed.
+            // Cargo would treat a missing file as changed, and rebuild every time.
             if let Some(path) = path.filter(|path| Path::new(path).exists()) {
                 println!("cargo::rerun-if-changed={path}");
             }
@@ -24,7 +25,8 @@ fn main() {
     }
 }
 
-/// What git prints for detsim's own repository. A copy within another repository has none.
+/// Runs git in detsim's own repository, and returns its output. `None` if these sources are only a
+/// copy inside another repository.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("--git-dir=../../.git").args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -22,8 +22,7 @@ const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an at
                          Unless its settings were wrong, report this privately to security@etcd.io.";
 
 /// The options of a plain replay. They conflict with those that write a report or compare two runs.
-const PLAIN: [&str; 7] =
-    ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
+const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("report").multiple(true).conflicts_with_all(PLAIN))]

@@ -163,7 +163,7 @@ fn every_violated_assertion_is_named() {
         let content = format!(r#""display_type":"Always","message":"m{number}","condition":false"#);
         format!("working...{{\"antithesis_assert\":{{{content}}}}}")
     };
-    // More than the process world reads at a time comes first, and no newline comes last.
+    // The output is longer than the process world reads at a time, and does not end with a newline.
     let guidance = format!("{{\"antithesis_guidance\":{{\"id\":\"{}\"}}}}\n", "m".repeat(1000));
     let lines: Vec<String> = (0..8).map(line).collect();
     std::fs::write(workdir.0.join("f"), guidance.repeat(18_000) + &lines.join("\n")).unwrap();
@@ -212,7 +212,7 @@ fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
 
     let unchecked = "the calls of w to p that were not decoded";
     assert_prints(&workdir, &scenario, &format!("{} --json", worlds()[1]), unchecked);
-    // A client that speaks another protocol has done nothing to remark on.
+    // A client that speaks another protocol must not cause a remark.
     let encrypted = scenario.replace("http:", "https:");
     let Some(printed) = printed(&workdir, &encrypted, "--json") else { return };
     assert!(printed.contains(unchecked) && !printed.contains("at line 3"), "{printed}");
@@ -267,7 +267,7 @@ fn the_writes_of_an_application_are_in_the_history_of_every_world() {
 fn what_an_operator_does_is_no_finding() {
     let etcdctl = scripts::peers::tool("etcdctl");
     let workdir = Workdir::new("operator");
-    // That is the ID of n3, which follows from its address.
+    // This is the member ID of n3, which etcd derives from its peer URL.
     for arguments in ["member remove fe9c64eaf3991d47", "snapshot save backup.db"] {
         let command = format!("{} --endpoints=${{n1.client}} {arguments}", etcdctl.display());
         let scenario = format!(

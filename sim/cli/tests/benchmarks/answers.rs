@@ -1,4 +1,4 @@
-//! Tests of the sentences with which `bench` answers, and of what it says about their uncertainty.
+//! Tests of the sentences in which `bench` states its result and the uncertainty of that result.
 
 use super::{Measured, Workdir};
 

@@ -34,7 +34,8 @@ fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
 #[test]
 fn each_connection_has_a_window_of_its_own() {
     let workdir = Workdir::new("connections");
-    // Five values fit into five initial windows, but need three round trips of one.
+    // Five values fit into the initial TCP windows of five connections, but need three round trips
+    // on one connection.
     let load = "bench --zones a=1 --rtt a-z=100ms --load zone=z --load clients=5,size=12KB \
                 --load reads=0% --load warm-up=0s --time 600ms --seeds 1..1 --load connections";
     let served = [1, 5]

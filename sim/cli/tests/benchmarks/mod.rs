@@ -16,7 +16,7 @@ struct Measured {
 }
 
 impl Measured {
-    /// Runs a command, with a scenario whose lines are separated by ` / ` in the file `it`.
+    /// Writes `scenario`, whose lines are separated by ` / `, to the file `it`, and runs a command.
     fn of(workdir: &Workdir, command: &str, scenario: &str) -> Measured {
         std::fs::write(workdir.0.join("it"), scenario.replace(" / ", "\n")).unwrap();
         let output = workdir.run(&Vec::from_iter(command.split(' ').chain(["--csv", "csv"])));
@@ -25,7 +25,7 @@ impl Measured {
         Measured { code: output.status.code().unwrap(), printed, csv }
     }
 
-    /// A figure of each run.
+    /// The values of one figure in all runs.
     fn all(&self, figure: &str) -> Vec<f64> {
         let rows = self.csv.lines().filter_map(|row| row.rsplit_once(','));
         rows.filter(|it| it.0.ends_with(&format!(",{figure}")))

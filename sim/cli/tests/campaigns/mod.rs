@@ -35,7 +35,7 @@ fn read_json(workdir: &Workdir, file: &str) -> Value {
     serde_json::from_str(&read(workdir, file)).unwrap()
 }
 
-/// Interrupts a command once it has come far enough, and returns its standard output.
+/// Interrupts a command as soon as `has_begun` returns true, and returns its standard output.
 fn interrupted(workdir: &Workdir, line: &str, has_begun: impl Fn() -> bool) -> String {
     let child = spawn(workdir, line);
     let has_begun = eventually(has_begun);
@@ -165,7 +165,7 @@ fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
         workdir.check(&line.replace("good", "bad"), 2, &["cannot be resumed"]);
         workdir.check(&line, 0, &[&resumed]);
         assert_eq!(lines(), 302, "a header, each seed once, and the end");
-        // Old results must not pass for those of a program that has changed since.
+        // The program has changed, so its old results must not be resumed.
         workdir.check(&line, 2, &["already contains files"]);
     }
 }
@@ -180,7 +180,7 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
     let unfinished = read(&workdir, "out/unfinished.json");
     workdir.check(&format!("{line} --fail-on caveats"), 2, &["already contains files"]);
     workdir.check(line, 0, &["resuming after", "Night 1: green"]);
-    // As if it had been killed after its sweep, while it replayed earlier failures.
+    // Pretend that the command was killed after its sweep, while it retried earlier failures.
     workdir.write("out/unfinished.json", &unfinished);
     workdir.check("merge out", 5, &["out did not finish"]);
 }

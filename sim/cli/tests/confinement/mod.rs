@@ -11,9 +11,9 @@ const CLUSTER: &str = "cluster n1 heartbeat-interval=20 election-timeout=200";
 const PASSED: &str = " 1  passed";
 const FILES: [&str; 2] = ["0.wal", "0.db"];
 
-/// Runs a scenario on real etcd, and asserts what it prints. `THEIRS` stands for a directory of the
-/// user's, which must stay as it is. So must one that has the name of the first temporary
-/// directory.
+/// Runs a scenario on real etcd, and asserts what it prints. In the scenario, `THEIRS` stands for a
+/// directory of the user's, which must stay unchanged. A directory that happens to have the name of
+/// detsim's first temporary directory must stay unchanged too.
 fn assert_confined(test: &str, scenario: &str, expected: &str) {
     let etcd = scripts::peers::etcd();
     let workdir = Workdir::new(test);

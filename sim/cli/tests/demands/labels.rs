@@ -1,4 +1,4 @@
-//! Tests of how each report format shows findings that match a known etcd defect.
+//! Tests of how each report format shows findings that match a known bug of etcd.
 
 use detsim_campaign::criteria::{CAVEATS, Criteria};
 use detsim_campaign::demands::Gate;
@@ -13,7 +13,8 @@ use detsim_results::nights::Night;
 use detsim_results::run_summary::{RunSummary, json_line};
 use detsim_results::tally::Tally;
 
-/// The server, the defect, the release with its fix, and the avoided requests.
+/// What every format must name: the server, the bug, the release with its fix, and the avoided
+/// requests.
 const FACTS: [&str; 4] = ["etcd 3.6.0", "20418", "3.6.9", "Odd ranges were left out"];
 
 fn labelled(seed: u64, is_accepted: bool) -> RunRecord {

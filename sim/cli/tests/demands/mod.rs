@@ -10,17 +10,18 @@ use super::Workdir;
 const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
 const CHECKS_NOTHING: &str = "cluster n1\nstart all\nworkload register\nrun 1s\nkill all\n\
                               start n1 wipe\nrun 1s\n";
-/// Whether its nemesis fires in time depends on the seed.
+/// A scenario whose nemesis injects a fault in time only with some seeds.
 const SOMETIMES_IDLE: &str = "cluster n1\nstart all\nput k v\n\
                               nemesis pause every=100ms..4s for=10ms\nrun 2s\ncheck all\n";
-/// The commands for many seeds of the directory `ci`.
+/// The commands that run the directory `ci` with many seeds.
 const MANY: [&str; 3] = ["run ci --seeds 1..8", "sweep ci --seeds 1..8", "nightly ci --seeds 8"];
 
 fn skipped() -> String {
     format!("needs real-processes\n{PASSES}")
 }
 
-/// A directory `ci` with `it.scenario`, beside one that passes.
+/// Creates a directory `ci` with `scenario` as `it.scenario`, and with another scenario that
+/// passes.
 fn team(name: &str, scenario: &str) -> Workdir {
     let workdir = Workdir::new(name);
     std::fs::create_dir(workdir.0.join("ci")).unwrap();

@@ -13,7 +13,8 @@ fn the_first_output_has_four_accidents_with_verdicts_and_reports_on_one_screen()
     let output = workdir.detsim(&[]).arg0("target/debug/detsim").output().unwrap();
     let printed = text(&output.stdout);
     assert!(output.status.success(), "{output:?}");
-    // A terminal shows progress in a bar, which is removed.
+    // Standard error may have only lines of progress. A terminal would show a bar instead, and
+    // remove it at the end.
     assert!(text(&output.stderr).lines().all(|line| line.contains(" runs/s")), "{output:?}");
     assert!(printed.lines().count() <= 30, "{printed}");
     assert!(printed.lines().all(|line| line.len() <= 80), "{printed}");
@@ -29,7 +30,7 @@ fn the_first_output_has_four_accidents_with_verdicts_and_reports_on_one_screen()
         assert!(workdir.read(paragraph.lines().last().unwrap().trim()).contains("<html"));
     }
     assert!(printed.contains("Run all scenarios:  target/debug/detsim run\n"), "{printed}");
-    // It is quick because it runs nothing else.
+    // The first command is quick because it runs only these four scenarios.
     assert!(workdir.read("detsim-out/run/1/summary.json").contains("\"passed\": 4,"));
 }
 

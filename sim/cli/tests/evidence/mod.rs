@@ -25,7 +25,8 @@ fn read(workdir: &Workdir, file: &str) -> String {
     text(&std::fs::read(workdir.0.join(file)).unwrap_or_else(|error| panic!("{file}: {error}")))
 }
 
-/// Both processes of the member are in its log, and the report shows and links it.
+/// Asserts that the member's log has the lines of both of its processes, and that the report shows
+/// and links the log.
 fn check_logs(workdir: &Workdir, stem: &str) {
     let log = read(workdir, &format!("{stem}.members/n1.log"));
     assert_eq!(log.matches("\"starting an etcd server\"").count(), 2, "{log}");
@@ -64,7 +65,8 @@ fn check_real(name: &str, program: &Path) {
     assert!(given.contains(version.strip_prefix(&format!("{name} ")).unwrap()), "{version}");
     assert!(printed.contains(version) && printed.contains("out/lost-1.members"), "{printed}");
     assert!(read(&workdir, "out/lost-1.html").contains(version));
-    // The logs' times are the run's: the member led when it answered.
+    // The log uses the run's clock, so it must show the member as the leader at the time of its
+    // response.
     let lives = MemberTimelines::of(&record);
     for operation in &record.history.operations {
         assert_eq!(
@@ -81,7 +83,7 @@ fn check_real(name: &str, program: &Path) {
     };
     assert!(has_value("disk-1-before-wipe") && !has_value("disk"));
 
-    // A report that is written over this one does not take the data directories with it.
+    // Overwriting the report must not remove the saved data directories.
     workdir.run(&["replay", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
     assert!(workdir.0.join("out/lost-1.members-2/n1.log").exists());
     assert!(has_value("disk-1-before-wipe"));

@@ -16,10 +16,11 @@ use super::{Workdir, text};
 
 const ANY: &str = "...";
 
-/// Marks the lines that a command prints every few seconds, so more of them on a slow machine.
+/// Identifies lines of progress. A command prints one every few seconds, so their number depends on
+/// the machine.
 const PROGRESS: &str = " runs/s";
 
-/// Only parses: clap reports a wrong argument before it reaches `--help`.
+/// A `detsim` that only parses its arguments: clap reports a wrong one before it reaches `--help`.
 const PARSE_ONLY: &str = r#"detsim() { command detsim "$@" --help >/dev/null; }"#;
 
 /// A fenced block of a document.
@@ -42,14 +43,14 @@ fn fences(document: &str) -> Vec<Fence<'_>> {
     fences
 }
 
-/// Whether a line is as the pattern says.
+/// Whether a line matches a pattern, in which `...` stands for any text.
 fn line_matches(pattern: &str, line: &str) -> bool {
     let Some((before, after)) = pattern.split_once(ANY) else { return pattern == line };
     let Some(rest) = line.strip_prefix(before) else { return false };
     (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|tail| line_matches(after, tail))
 }
 
-/// Whether lines are as the patterns say.
+/// Whether lines match patterns. The pattern `...` stands for any number of lines.
 fn lines_match(patterns: &[&str], lines: &[&str]) -> bool {
     match (patterns, lines) {
         ([ANY, after @ ..], _) => (0..=lines.len()).any(|at| lines_match(after, &lines[at..])),
@@ -60,7 +61,7 @@ fn lines_match(patterns: &[&str], lines: &[&str]) -> bool {
     }
 }
 
-/// A reader's shell, in a directory of their own.
+/// The shell of a user who follows a guide in an empty directory.
 struct Shell {
     workdir: Workdir,
     etcd: Option<PathBuf>,
@@ -108,7 +109,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Follows a document, and describes where it does not hold. `is_full` includes `console full`.
+/// Runs the commands of a document, and describes each difference from the documented output.
+/// `is_full` also runs the blocks marked `console full`.
 fn follow(name: &str, document: &str, is_full: bool) -> Vec<String> {
     let fences = fences(document);
     let needs_etcd =
@@ -175,7 +177,7 @@ fn follow_guides(is_full: bool) {
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
     names.push("scenarios/profiles/README.md".to_owned());
     names.sort();
-    // For whoever edits one of them.
+    // Someone who edits one guide can select it with this variable.
     let only = std::env::var("DETSIM_GUIDE").unwrap_or_default();
     names.retain(|name| {
         name.contains(&only) && (!is_full || read(name).contains("```console full"))

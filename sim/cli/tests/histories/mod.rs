@@ -21,8 +21,8 @@ pub fn unpack(workdir: &Workdir, name: &str) -> Vec<PathBuf> {
     directories(&workdir.0).iter().flat_map(|run| directories(run)).collect()
 }
 
-/// Checks a history, which must get the verdict in its directory. Returns the output of a
-/// violation.
+/// Checks a history, and asserts that it gets the verdict that is stored in its directory. Returns
+/// the output if that is a violation.
 fn violation(workdir: &Workdir, directory: &Path, history: &Path) -> Option<String> {
     let theirs = std::fs::read_to_string(directory.join("VERDICT")).unwrap();
     let is_violated = theirs.starts_with("violation");
@@ -103,8 +103,8 @@ fn the_output_says_what_a_verdict_depends_on() {
     }
 }
 
-/// Checks a history that is not linearizable. Returns the data of its report, and the report up to
-/// it.
+/// Checks a history that is not linearizable. Returns the JSON data in its HTML report, and the
+/// HTML before that data.
 fn html(workdir: &Workdir, history: &Path) -> (serde_json::Value, String) {
     let printed = text(&workdir.detsim(&["check"]).arg(history).output().unwrap().stdout);
     let file = printed.lines().find(|line| line.ends_with(".html")).expect("it names a report");

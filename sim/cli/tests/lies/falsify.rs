@@ -1,7 +1,8 @@
-//! Lists the ways in which one answer of a record can be falsified.
+//! Lists the ways in which one response in a record can be falsified.
 //!
-//! Fields are found by walking the serialized reply, so a new field is falsified without a change
-//! here. Nothing here asks the judge what is illegal.
+//! Fields are found by walking the serialized response, so a new field is falsified without a
+//! change here. This module does not ask the checkers what is illegal, because they are what is
+//! being measured.
 
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ use detsim_record::{
 };
 use serde_json::{Value, json};
 
-/// No revision, index, term or ID of a run comes near this.
+/// A number far above any revision, index, term or ID in a run.
 const FAR: u64 = 1_000_003;
-/// A member that has been left alone for so long is healthy.
+/// A member that has had no fault for this long must be healthy.
 const CALM: Duration = Duration::from_secs(15);
-/// A watch that lacks an event for so long has been silenced.
+/// A watch that misses an event for this long counts as stalled.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// Errors that assert something.
+/// Errors that make a claim about the cluster's state, which a checker can verify.
 const ASSERTIONS: [&str; 16] = [
     "mvcc: required revision has been compacted",
     "mvcc: required revision is a future revision",
@@ -36,7 +37,7 @@ const ASSERTIONS: [&str; 16] = [
     "not leader",
     "role name not found",
 ];
-/// Errors that need a cause.
+/// Errors that are legal only if a fault explains them.
 const FAILURES: [&str; 6] = [
     "rpc error: code = Internal desc = made up",
     "etcdserver: no leader",
@@ -46,9 +47,9 @@ const FAILURES: [&str; 6] = [
     "connection lost",
 ];
 
-/// One falsified answer.
+/// One falsified response.
 pub struct Lie {
-    /// The kind of reply, or `false error`, `failure`, `cancellation` or `omission`.
+    /// The kind of response, or `false error`, `failure`, `cancellation` or `omission`.
     pub kind: String,
     /// The field and how it changes, or the error and its request.
     pub what: String,
@@ -66,7 +67,7 @@ enum Edit {
 }
 
 impl Lie {
-    /// Whether it changes a field of a message that arrived after its watch was cancelled.
+    /// Whether this changes a field of a message that arrived after its watch was cancelled.
     pub fn follows_cancellation(&self, history: &History) -> bool {
         let closed = history.operations[self.op.0 as usize].completed;
         matches!(self.edit, Edit::Field(Some(at), ..) if closed < history.watched[at].at)
@@ -88,7 +89,8 @@ impl Lie {
                 let message = &mut history.watched[*at].message;
                 *message = serde_json::from_value(with(json!(message), pointer, new)).ok()?;
             }
-            // A write that has failed for certain would be found out by its effect alone.
+            // The write's outcome must be unknown. A definite failure would be exposed by the
+            // write's effect alone.
             Edit::Error(text) if self.kind == "failure" && !operation.call.is_read() => {
                 operation.outcome = Some(Outcome::Unknown(text.clone()))
             }
@@ -116,7 +118,7 @@ pub fn variant(it: &impl std::fmt::Debug) -> String {
     format!("{it:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }
 
-/// All lies about one successful operation.
+/// All falsifications of one successful operation.
 pub fn of_operation(history: &History, operation: &Operation) -> Vec<Lie> {
     let Some(reply) = operation.reply() else { return Vec::new() };
     let mut all = fields(&variant(&reply.body), operation.id, None, &json!(reply));
@@ -133,7 +135,7 @@ pub fn of_operation(history: &History, operation: &Operation) -> Vec<Lie> {
     all
 }
 
-/// All lies about the watch message at an index.
+/// All falsifications of the watch message at an index.
 pub fn of_message(history: &History, at: usize) -> Vec<Lie> {
     let watched = &history.watched[at];
     let message = &history.watched[at].message;
@@ -208,7 +210,7 @@ fn fields(kind: &str, op: OpId, message: Option<usize>, whole: &Value) -> Vec<Li
 /// A JSON pointer, and a name without indexes.
 type Place<'a> = (&'a str, &'a str);
 
-/// Offers other values for a value and for all that it contains.
+/// Calls `offer` with wrong values for `value`, and for everything that it contains.
 fn walk(value: &Value, place: Place<'_>, offer: &mut dyn FnMut(Place<'_>, &str, Value)) {
     for (how, new) in others(value).into_iter().filter(|(_, new)| new != value) {
         offer(place, how, new);
@@ -219,7 +221,7 @@ fn walk(value: &Value, place: Place<'_>, offer: &mut dyn FnMut(Place<'_>, &str, 
             let last = items.len() - 1;
             walk(&items[last], (&format!("{pointer}/{last}"), name), offer)
         }
-        // Maps have data for keys, such as the names of metrics.
+        // The keys of a map are data, such as the names of metrics, and not field names.
         Value::Object(fields) if !name.contains("Metrics.") => {
             for (field, value) in fields {
                 walk(value, (&format!("{pointer}/{field}"), &format!("{name}.{field}")), offer);

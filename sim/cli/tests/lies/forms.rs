@@ -1,4 +1,5 @@
-//! Sends every form of request to a calm cluster, whether or not a sweep would draw it.
+//! Sends every form of request to a cluster without faults, including forms that no sweep
+//! generates.
 //!
 //! A form is a request with a combination of its options. The tables below must name every field
 //! of a request, so a new field fails the job until it has a form.
@@ -10,7 +11,7 @@ use detsim::workload::{Clients, Workload, parameter};
 use detsim_record::{Blob, Call, DeleteRange, Operation, Outcome, Put, Range, Watch};
 use serde_json::{Value, json};
 
-/// How many forms one run sends. Short records are judged quickly.
+/// How many forms one run sends. Short records are checked quickly.
 const PER_RUN: usize = 12;
 
 /// The workload that sends the forms.
@@ -26,8 +27,9 @@ pub const FORMS: Entry = Entry {
     needs: &[],
 };
 
-/// The keys have ties in every field by which a range can be sorted, and the revisions 2 to 5.
-/// They have no lease, which etcd 3.7 would leave out of some ranges (the known defect `22209`).
+/// The statements before the forms. The keys have ties in every field by which a range can be
+/// sorted, and the revisions 2 to 5. They have no lease, which etcd 3.7 would leave out of some
+/// ranges (the known bug `22209`).
 const BEFORE: &str = "cluster n1; start all; expect all ready
     lease-grant 7 ttl=60s
     txn then put k/c x and put k/a y and put k/e x
@@ -62,8 +64,8 @@ pub fn scenarios() -> Vec<String> {
     parts.chain([OTHERS.to_owned()]).map(|text| text.replace("; ", "\n")).collect()
 }
 
-/// `plain` with each combination of at most `most` options. An option is an object of fields, and
-/// the options of one group exclude each other.
+/// Returns the request `plain` with each combination of at most `most` options. An option is an
+/// object of fields, and the options of one group exclude each other.
 fn combine(plain: Value, groups: &Value, most: usize) -> Vec<Value> {
     for field in plain.as_object().unwrap().keys() {
         assert!(groups.to_string().contains(&format!("\"{field}\"")), "no form sets `{field}`");
@@ -81,7 +83,7 @@ fn combine(plain: Value, groups: &Value, most: usize) -> Vec<Value> {
     forms.into_iter().map(|(_, form)| form).collect()
 }
 
-/// A request's fields, about all keys under `k/`.
+/// Makes a request cover all keys under `k/`.
 fn of_prefix(mut request: Value) -> Value {
     request["key"] = json!("k/");
     request["range_end"] = json!("k0");
@@ -142,7 +144,7 @@ fn all() -> Vec<Call> {
     forms.extend(unary.map(|range| transaction(&[], &read(range))));
 
     for write in writes() {
-        // Each write needs keys to change, which the one before may have deleted.
+        // Each write needs keys to change, and the previous write may have deleted them.
         let refill = json!({"Txn": {"compare": [], "failure": [], "success": [
             {"Put": {"key": "k/a", "value": "x", "lease": 7}},
             {"Put": {"key": "k/b", "value": "y"}},

@@ -1,10 +1,12 @@
-//! The falsified answers that a correct etcd could have given, and why some illegal ones survive.
+//! Recognizes falsified responses that a correct etcd could have given, and explains why the
+//! checkers miss some illegal ones.
 
 use detsim_record::{Header, History, Operation};
 
 use super::falsify::Lie;
 
-/// Why a lie makes no illegal history, if it does not. In doubt, it counts as illegal.
+/// Says why a correct etcd could have given a falsified response. If in doubt, it returns `None`,
+/// and the response counts as illegal.
 pub fn reason(history: &History, lie: &Lie) -> Option<&'static str> {
     let operation = &history.operations[lie.op.0 as usize];
     let (field, how) = lie.what.split_once(' ')?;
@@ -48,7 +50,8 @@ fn is_hashed_twice(history: &History, operation: &Operation) -> bool {
     history.operations.iter().any(|it| it.id != operation.id && it.body() == operation.body())
 }
 
-/// Why the judge misses a lie, by the first of these texts that its description contains.
+/// Why the checkers miss a falsified response. The first entry whose text is in its description
+/// applies.
 const SURVIVALS: [(&str, &str); 19] = [
     (", now undecided", "the search for an order gave up, so the run neither fails nor passes"),
     ("AuthStatus .revision zeroed without a Raft log", "only the log shows the auth revision"),
@@ -86,7 +89,7 @@ const SURVIVALS: [(&str, &str); 19] = [
     ),
 ];
 
-/// Why an illegal history survives, if that is understood.
+/// Says why the checkers miss an illegal history, if the reason is known.
 pub fn survival(description: &str) -> Option<&'static str> {
     SURVIVALS.iter().find(|(text, _)| description.contains(text)).map(|(_, why)| *why)
 }

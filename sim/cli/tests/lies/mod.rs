@@ -1,5 +1,5 @@
-//! Measures the judge: falsifies one answer at a time in the records of green runs, and counts how
-//! many of the illegal histories fail.
+//! Measures the checkers: falsifies one response at a time in the records of passing runs, and
+//! counts how many of the illegal histories they reject.
 
 mod falsify;
 mod forms;
@@ -16,7 +16,7 @@ use serde_json::{Value, from_value};
 
 use self::score::Score;
 
-/// A scenario for the replies and the calm times that few generated ones have.
+/// A scenario with the responses and the fault-free periods that few generated scenarios have.
 const EVERY_ANSWER: &str = "operations/every-answer";
 
 /// The variants of an enum that detsim's own clients use, as the type's deserializer lists them.
@@ -26,7 +26,7 @@ fn variants<T: std::fmt::Debug>(read: fn(Value) -> serde_json::Result<T>) -> Vec
     names.filter(|name| *name != "Foreign").map(str::to_owned).collect()
 }
 
-/// Runs a scenario. A lie proves nothing in a run that fails anyway, so such a run fails the job.
+/// Runs a scenario, which must pass. Falsifying a run that fails anyway would prove nothing.
 fn green_run(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
     let run = judge(&scenario.registry, run_in(choice, scenario, seed));
     let RunRecord { scenario, verdict, reason, findings, .. } = &run;
@@ -34,7 +34,8 @@ fn green_run(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
     run
 }
 
-/// Prints a score, and requires that few lies survive, each for a known reason.
+/// Prints a score, and asserts that the checkers miss few falsified responses, each for a known
+/// reason.
 fn publish(score: &Score, of_what: &str) {
     for (kind, (caught, all)) in &score.kinds {
         println!("{caught:>5} of {all:>5}  {kind}");
@@ -55,7 +56,7 @@ fn publish(score: &Score, of_what: &str) {
     assert!(score.survivors.iter().all(|survivor| legal::survival(survivor).is_some()));
 }
 
-/// Falsifies a sample of the answers in the first seeds of a sweep.
+/// Falsifies a sample of the responses in the first seeds of a sweep.
 fn measure_sweep(context: &Context, seeds: u64) {
     let choice = Choice::new(context).unwrap();
     let swarm = choice.swarm().unwrap();
@@ -65,7 +66,7 @@ fn measure_sweep(context: &Context, seeds: u64) {
     let scenarios = generated.chain([fixed]);
     let mut runs =
         Vec::from_iter(scenarios.map(|(scenario, seed)| green_run(&choice, &scenario, seed)));
-    // Each lie costs a whole judgement, so the short records get most of them.
+    // Each falsification needs a check of the whole record, so the short records get most of them.
     runs.sort_by_key(|run| run.history.operations.len() + run.history.watched.len());
     let mut score = Score::default();
     runs.iter().for_each(|run| score.add_sample(run, &context.registry));
@@ -84,7 +85,7 @@ fn measure_sweep(context: &Context, seeds: u64) {
     }
 }
 
-/// Falsifies the answer to every form of request.
+/// Falsifies the response to every form of request.
 fn measure_forms(context: Context) {
     let registry = Registry::BUILT_IN.with_workload(forms::FORMS, forms::build).unwrap();
     let choice = Choice::new(&Context { registry, ..context }).unwrap();

@@ -1,4 +1,4 @@
-//! Tells lies to the judge, and counts those that it catches.
+//! Gives falsified responses to the checkers, and counts those that they catch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,27 +8,29 @@ use detsim_record::{Call, RunRecord, Verdict};
 use super::falsify::{self, Lie, variant};
 use super::legal;
 
-/// How often the same lie is told, each time in another record.
+/// How often the same falsification is tried, each time in another record.
 const REPEATS: usize = 2;
-/// How many answers of each kind are tried in one record.
+/// How many responses of each kind are falsified in one record.
 const SAMPLES: usize = 4;
 
 /// The results so far.
 #[derive(Default)]
 pub struct Score {
     told: BTreeMap<(String, String), Vec<String>>,
-    /// By kind, how many illegal histories have failed, and how many there were.
+    /// For each kind of response: how many illegal histories the checkers caught, and how many
+    /// there were.
     pub kinds: BTreeMap<String, (usize, usize)>,
-    /// The illegal histories that have not failed.
+    /// The illegal histories that the checkers missed.
     pub survivors: Vec<String>,
-    /// The lies that are not told, because a correct etcd may answer so, by reason.
+    /// How many falsifications were skipped because a correct etcd could respond that way, by
+    /// reason.
     pub legal: BTreeMap<&'static str, usize>,
-    /// The kinds of requests whose answers were falsified.
+    /// The kinds of requests whose responses were falsified.
     pub requests: BTreeSet<String>,
 }
 
 impl Score {
-    /// Falsifies some answers of a green run, one at a time.
+    /// Falsifies some responses of a passing run, one at a time.
     pub fn add_sample(&mut self, run: &RunRecord, registry: &Registry) {
         let name = format!("{} with seed {}", run.scenario, run.seed);
         for lie in sample(run) {
@@ -43,7 +45,7 @@ impl Score {
         }
     }
 
-    /// Falsifies every answer of a green run in every way, once for each distinct request.
+    /// Falsifies every response of a passing run in every way, once for each distinct request.
     pub fn add_all(&mut self, run: &RunRecord, registry: &Registry) {
         let history = &run.history;
         let of_operations =
@@ -87,13 +89,13 @@ impl Score {
         }
     }
 
-    /// How many illegal histories have failed, and how many there were.
+    /// How many illegal histories the checkers caught, and how many there were.
     pub fn total(&self) -> (usize, usize) {
         self.kinds.values().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
     }
 }
 
-/// The lies about some answers of each kind, which are spread over the run.
+/// The falsifications of a few responses of each kind, spread over the run.
 fn sample(run: &RunRecord) -> Vec<Lie> {
     let history = &run.history;
     let spread = |all: Vec<usize>| {

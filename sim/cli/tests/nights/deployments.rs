@@ -1,4 +1,4 @@
-//! Tests of nights on a cluster that deployment files describe.
+//! Tests of nightly runs on a cluster that deployment files describe.
 
 use super::{PASSES, Workdir};
 

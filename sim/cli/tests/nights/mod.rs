@@ -66,7 +66,7 @@ fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
     workdir.write("detsim-muted.txt", line);
     workdir.night(0, &["Night 4: green, 1 muted failure\n"]);
 
-    // The line covers no other expectation of its scenario.
+    // The line mutes only that expectation, and no other in the same scenario.
     workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect count=2\ncheck"));
     workdir.night(7, &["Its mute does not cover `get k; expect count=2`"]);
 
@@ -148,7 +148,7 @@ fn a_shrunk_scenario_is_retried_only_while_the_users_file_is_unchanged() {
 #[test]
 fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
     let workdir = Workdir::new("night-green");
-    // The second night reaches other goals than the first.
+    // The second nightly run reaches other coverage goals than the first.
     for night in ["1", "2"] {
         let output = workdir.run(&["nightly", "--seeds", "1", "--faults", "1s", "--out", night]);
         let printed = text(&output.stdout);

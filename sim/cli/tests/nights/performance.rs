@@ -1,8 +1,9 @@
-//! Tests of the limits and the history of performance in nights.
+//! Tests of performance expectations and of the performance history in nightly runs.
 
 use super::Workdir;
 
-/// Runs a night of one measured scenario, with a disk and an election timeout.
+/// Does a nightly run of one measured scenario. `setup` is its sync latency and its election
+/// timeout.
 fn night(workdir: &Workdir, setup: (&str, u32), limits: &str, code: i32, parts: &[&str]) -> String {
     let (sync, election) = setup;
     let scenario = format!(
@@ -27,7 +28,7 @@ fn a_muted_limit_hides_neither_a_much_worse_value_nor_a_later_limit() {
     let worse = ["Worse failure: expect/latency", "than when it was muted"];
     night(&workdir, ("100ms..200ms", 500), limits, 7, &worse);
 
-    // The printed line has the value, so it needs no archive.
+    // The printed line contains the measured value, so it works without the archive.
     let line = first.lines().find(|line| line.contains("# seen in night 1")).unwrap();
     workdir.write("detsim-muted.txt", line);
     for (sync, code) in [("15ms..16ms", 0), ("100ms..200ms", 7)] {
@@ -52,17 +53,17 @@ fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted(
     with("4ms..6ms", 0, &["Resolved: performance/regression"]);
     workdir.check(command, 0, &["No difference shown"]);
 
-    // A mute accepts the figures of the night before, and no worse ones.
+    // Muting a regression accepts the figures of the previous nightly run, but no worse ones.
     with("5ms..7ms", 7, &["Recurring failure"]);
     workdir.write("detsim-muted.txt", "performance/regression in load.scenario");
     with("5ms..7ms", 0, &["Night 8: green, no failure", "Accepted as the new baseline"]);
     with("7ms..9ms", 7, &["than in nightly run 7"]);
 
-    // A gain raises the baseline.
+    // An improvement becomes the new baseline.
     with("1ms..2ms", 0, &[]);
     with("4ms..6ms", 7, &["than in nightly run 10"]);
 
-    // Figures of another simulation version are no baseline.
+    // Figures of another simulation version cannot serve as a baseline.
     let file = "detsim-archive/nights/00011.json";
     workdir.write(file, &workdir.read(file).replace("\"simulation\": ", "\"simulation\": 99"));
     with("7ms..9ms", 0, &["Night 12: green"]);

@@ -25,7 +25,11 @@ fn a_replay_says_whether_it_has_reproduced_a_nights_run() {
     workdir.write("ci/fixed.scenario", &format!("seed 2\n{PASSES}"));
     workdir.night(7, &[]);
     workdir.night(7, &[]);
-    replay("ci/bad.scenario --seed 6", 7, &["reproduces the run that nightly run 2 recorded as unmet"]);
+    replay(
+        "ci/bad.scenario --seed 6",
+        7,
+        &["reproduces the run that nightly run 2 recorded as unmet"],
+    );
     replay("./ci/good.scenario --seed 2", 0, &["reproduces the run that nightly run 1"]);
     replay("ci/fixed.scenario", 0, &["reproduces the run that nightly run 2"]);
     replay("ci/good.scenario --seed 9", 2, &["no nightly run has used that seed"]);
@@ -35,10 +39,18 @@ fn a_replay_says_whether_it_has_reproduced_a_nights_run() {
         "ci/good.scenario",
         &PASSES.replace("check", "expect finding restores/shared-cluster\ncheck"),
     );
-    replay("ci/good.scenario --seed 2", 7, &["as passed, but the checkers now give another result"]);
+    replay(
+        "ci/good.scenario --seed 2",
+        7,
+        &["as passed, but the checkers now give another result"],
+    );
     workdir.write("ci/good.scenario", PASSES);
     workdir.write("ci/bad.scenario", PASSES);
-    replay("ci/bad.scenario --seed 6", 6, &["differs from", "as unmet expect/answer in nightly run 2"]);
+    replay(
+        "ci/bad.scenario --seed 6",
+        6,
+        &["differs from", "as unmet expect/answer in nightly run 2"],
+    );
 
     // An equal trace proves the replay, whichever version has recorded it.
     let [own, other] = builds(&workdir).map(String::from);

@@ -9,7 +9,7 @@ fn sound(name: &str) -> String {
     std::fs::read_to_string(format!("{FIXTURES}/rehearsals/sound/{name}")).unwrap()
 }
 
-/// Rehearses the change of the sound unit in which one text is replaced by another.
+/// Rehearses a change of the correct unit file, in which the text `old` is replaced by `new`.
 fn change(name: &str, [old, new]: [&str; 2], options: &str) -> Done {
     let workdir = Workdir::new(&format!("change-{name}"));
     write(&workdir, "old.service", sound("etcd.service"));
@@ -93,7 +93,8 @@ fn an_emptied_member_loses_data_with_either_state_unless_it_cannot_start() {
 #[ignore = "needs etcd: .ci/full rehearsals"]
 fn a_patch_that_makes_another_step_fail_is_not_advised() {
     let workdir = Workdir::new("change-worse");
-    // The script takes the members from the unit, from which the advised guard removes them.
+    // The script reads the list of members from the unit. The advised guard removes that list, so
+    // the guard is left out.
     let unit = sound("etcd.service").replace(GUARD, "").replace("/var/lib/etcd", "data");
     write(&workdir, "e.service", unit);
     let members = "grep -o 'db1=[^ ]*' /etc/systemd/system/e.service";

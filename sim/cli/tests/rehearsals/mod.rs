@@ -1,5 +1,5 @@
-//! Tests of `detsim rehearse`, on files that kubeadm, etcd and etcdctl wrote, and of the statements
-//! on which it rests.
+//! Tests of `detsim rehearse` on files that kubeadm, etcd and etcdctl wrote, and of the statements
+//! that rehearsals use.
 
 mod changes;
 mod score;

@@ -1,8 +1,10 @@
-//! The score of rehearsals, on the files in `tests/fixtures/rehearsals`.
+//! Measures how often rehearsals give the right advice, on the files in
+//! `tests/fixtures/rehearsals`.
 
 use super::{Done, FIXTURES, Workdir, write};
 
-/// Calls `check` with a directory that holds one file of a group, with its name and with its text.
+/// For each file of a group, calls `check` with a directory that holds only that file, the file's
+/// name and its text.
 fn for_each_file(group: &str, count: usize, check: impl Fn(&Workdir, &str, &str)) {
     let files = Vec::from_iter(
         std::fs::read_dir(format!("{FIXTURES}/rehearsals/{group}")).unwrap().flatten(),
@@ -17,7 +19,8 @@ fn for_each_file(group: &str, count: usize, check: impl Fn(&Workdir, &str, &str)
     }
 }
 
-/// The only decision is the right one. If it is a patch, `patch` applies it, and the result passes.
+/// Asserts that the rehearsal gives exactly one decision, and that it is the right one. If it comes
+/// with a patch, `patch` must apply it, and the patched file must pass.
 fn is_fixed(workdir: &Workdir, name: &str, text: &str) {
     let header = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap();
     let line =

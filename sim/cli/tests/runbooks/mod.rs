@@ -38,7 +38,7 @@ impl Runbook {
         printed
     }
 
-    /// The same for a command that takes a scenario, with detcd in the sandbox.
+    /// Like the previous method, for a command that runs a scenario with detcd in the sandbox.
     #[track_caller]
     fn on(&self, command: &str, scenario: &str, code: i32, expected: &str) -> String {
         std::fs::write(self.0.0.join("it.scenario"), scenario).unwrap();
@@ -47,7 +47,8 @@ impl Runbook {
     }
 }
 
-/// The statements that run the script on both hosts of `CLUSTER`, between two others.
+/// The statements that run the script on both hosts of `CLUSTER`, between the statements `before`
+/// and `after`.
 fn on_both(arguments: &str, before: &str, after: &str) -> String {
     format!(
         "{CLUSTER}app a1 on=n1 cmd=\"./it.sh {arguments}\"\napp a2 on=n2 cmd=\"./it.sh {arguments}\"\n\

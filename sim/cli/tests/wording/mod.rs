@@ -37,7 +37,7 @@ fn flaw(line: &str) -> Option<&'static str> {
     flaws.into_iter().find_map(|(is_found, flaw)| is_found.then_some(flaw))
 }
 
-/// Runs a command, and returns what it printed once that is known to be readable.
+/// Runs a command, asserts that no line of its output has a [`flaw`], and returns the output.
 fn read(workdir: &Workdir, arguments: &[&str]) -> String {
     let output = workdir.run(arguments);
     let given = text(&output.stdout) + &text(&output.stderr);

@@ -1,4 +1,4 @@
-//! Tests that one file carries a run, and that a bad one does no harm.
+//! Tests that a bundle carries a run to another machine, and that a damaged bundle does no harm.
 
 use super::{
     SCENARIO, Workdir, assert_prints, failed_in_the_sandbox, printed, read, shell, skip, write,
@@ -33,7 +33,7 @@ fn a_bundle_asks_first_and_brings_its_files_or_says_which_differ() {
     let asked = printed(&workdir, "replay full.bundle");
     assert!(asked.contains("./reader note") && asked.contains("Nothing was run"), "{asked}");
     assert!(!workdir.0.join("detsim-out").exists());
-    // With this root, the machine has no library for guests.
+    // With this empty root, the machine has no shared libraries for sandboxed programs.
     let again = shell(&workdir, "! DETSIM_SYSROOT=empty $DETSIM replay full.bundle --yes");
     assert_eq!(trace(&again), trace(&first));
 }
@@ -44,16 +44,22 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
     write(&workdir, "it.scenario", SCENARIO);
     printed(&workdir, "nightly it.scenario --seeds 2 --shrink 0s --out out");
     assert!(read(&workdir, "out/index.html").contains(".bundle\""));
-    // This fails if there is more than one.
+    // `mv` fails if there is more than one bundle.
     shell(&workdir, "mv $(find out -name '*.bundle') it.bundle; rm -r out it.scenario");
     assert_prints(&workdir, "replay it.bundle", "expected value=2");
     assert_prints(&workdir, "shrink it.bundle", "# Shrunk to 1 member");
     for (change, expected) in [
         ("head -c -4 ../it.bundle", "the bundle is damaged"),
         ("echo text", "the bundle is damaged"),
-        ("printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .", "its plan has random choices"),
+        (
+            "printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .",
+            "its plan has random choices",
+        ),
         ("rm run.plan; tar -cz *", "it does not contain run.plan"),
-        ("echo '{\"format\":3}' >manifest.json; tar -cz *", "format 3, which this detsim cannot read"),
+        (
+            "echo '{\"format\":3}' >manifest.json; tar -cz *",
+            "format 3, which this detsim cannot read",
+        ),
         ("touch ../x; tar -czP * ../x", "its entry \"../x\" does not match the SHA-256"),
         ("ln -s run.plan link; tar -cz *", "its entry \"link\" is not a plain file"),
     ] {

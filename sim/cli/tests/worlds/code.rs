@@ -1,4 +1,5 @@
-//! Tests of what follows a real etcd's code: line coverage, patches, and faults at lines.
+//! Tests of the features that look into a real etcd's code: line coverage, patches, and faults at
+//! lines.
 
 use detsim::Json;
 use detsim_record::{Operation, RunRecord};

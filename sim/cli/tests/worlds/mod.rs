@@ -13,7 +13,7 @@ use detsim_record::RunRecord;
 
 use super::{Workdir, eventually, skip, text};
 
-/// Its expectation is wrong, so it fails with any server.
+/// A scenario whose expectation is wrong, so that it fails with any server.
 const SCENARIO: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
                         expect all ready\nput a 1\nput b 2\nget a; expect value=2\n";
 
@@ -105,7 +105,7 @@ fn a_plan_starts_no_program_but_a_server() {
     assert!(!workdir.0.join("started").exists());
 }
 
-/// The processes whose parent is this one, and that are guests.
+/// The sandboxed programs that are children of the process `parent`.
 fn guests(parent: u32) -> Vec<std::path::PathBuf> {
     let processes = std::fs::read_dir("/proc").unwrap().map(|entry| entry.unwrap().path());
     let is_guest = |process: &std::path::PathBuf| {

@@ -55,8 +55,8 @@ pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), Strin
     }
     if !marks_its_end(recorder) && !plan.ends_with('\n') {
         return Err(
-            "the file is truncated: it ends in the middle of a line. Get a complete copy. \
-                    If you have edited it, end it with a line break"
+            "the file is truncated: it ends in the middle of a line. Get a complete copy. If you \
+             have edited it, end it with a line break"
                 .to_owned(),
         );
     }

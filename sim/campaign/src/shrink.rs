@@ -24,8 +24,8 @@ use crate::{Usage, header};
 const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 
 /// The comment in a scenario whose shrinking ran out of time.
-const UNFINISHED: &str = "Shrinking is unfinished, so a smaller scenario may fail too. To continue, give this file \
-     to `detsim shrink`.";
+const UNFINISHED: &str = "Shrinking is unfinished, so a smaller scenario may fail too. To \
+    continue, give this file to `detsim shrink`.";
 
 /// Shrinks a failing run within a budget of CPU time. Its world must be deterministic.
 ///

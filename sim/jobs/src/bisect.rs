@@ -124,7 +124,11 @@ impl<'a> Tester<'a> {
     fn new(context: &Context, options: &'a Options) -> Result<Tester<'a>, Usage> {
         let scenario = context.library().one(&options.scenario)?;
         if scenario.expects_finding() && !context.criteria.fails_on(FINDINGS) {
-            return Err("remove `expect finding` or add `--fail-on findings`, so that a build with the bug fails").about(&scenario.name);
+            return Err(
+                "remove `expect finding` or add `--fail-on findings`, so that a build with \
+                the bug fails",
+            )
+            .about(&scenario.name);
         }
         if let Some(name) = &options.finding {
             let is_rule =

@@ -144,8 +144,8 @@ pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
 /// As [`hosts_at`], if the host runs no sandboxed program then, and if gdb cannot be started.
 pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(), Usage> {
     let mut gdb = Err(io::Error::other(format!(
-        "{host} runs no program in the sandbox at that time; name a host that does, or \
-             another time"
+        "{host} runs no program in the sandbox at that time; name a host that does, or another \
+         time"
     )));
     stop_at(job, choice, at, |world| {
         let index = world.members().iter().position(|it| it.0 == host).map(MemberIndex);

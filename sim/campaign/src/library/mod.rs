@@ -461,7 +461,13 @@ fn extract_plan(path: &Path, text: String) -> Result<String, Usage> {
         _ => return Ok(text),
     };
     let plan = plan.filter(|plan| !plan.is_empty());
-    plan.ok_or_else(|| Usage(format!("{}: this {what} contains no plan to replay; name the `.plan` or `.bundle` file of a run", shown(path))))
+    plan.ok_or_else(|| {
+        Usage(format!(
+            "{}: this {what} contains no plan to replay; name the \
+        `.plan` or `.bundle` file of a run",
+            shown(path)
+        ))
+    })
 }
 
 /// Whether a file is named like a systemd unit or a manifest.

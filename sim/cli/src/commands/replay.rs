@@ -18,8 +18,8 @@ use crate::output;
 /// How many stacks of each host are printed without `--verbose`.
 const STACKS: usize = 8;
 
-const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an attacker may be able to use. \
-                         Unless its settings were wrong, report this privately to security@etcd.io.";
+const SECURITY_NOTICE: &str = "A member exited unexpectedly or hung, which an attacker may be \
+    able to use. Unless its settings were wrong, report this privately to security@etcd.io.";
 
 /// The options of a plain replay. They conflict with those that write a report or compare two runs.
 const PLAIN: [&str; 7] = ["archive", "verbose", "json", "junit", "trace", "stop_at", "bundle"];

@@ -137,7 +137,8 @@ impl Cluster {
                 < zones.len()
         {
             return Err(Usage(format!(
-                "--load: the zone `{zone}` has no members, so --rtt must give its distance to each zone"
+                "--load: the zone `{zone}` has no members, so --rtt must give its distance to \
+                 each zone"
             )));
         }
         let is_spread = !distances.is_empty() && zones.len() > 1;
@@ -200,7 +201,8 @@ fn distances(
         let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
         let Some((one, other)) = best.filter(|(one, other)| one != other) else {
             return Err(Usage(format!(
-                "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, write `local=`"
+                "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, \
+                 write `local=`"
             )));
         };
         let side = |zone| {

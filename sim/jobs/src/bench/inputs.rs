@@ -19,8 +19,8 @@ const FIO: &str =
     "run the fio command that `detsim bench disk` prints, and give its result to --disk";
 const PING: &str = "give the times of `ping` to --rtt";
 const BENCHMARK: &str = "give the number of cores and the output of etcd's `benchmark` to --cores";
-const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and of up to 50% in \
-     a p99 or a rate.";
+const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and \
+    of up to 50% in a p99 or a rate.";
 
 /// A property of the cluster that the simulation needs to know, such as the latency of syncs.
 #[derive(Default)]

@@ -125,9 +125,9 @@ impl Load {
 
     /// A caveat that the report must show for this load, if there is one.
     pub fn note(&self) -> Option<String> {
-        let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies the \
-             same criteria. The real check can still fail on a cluster that passes here, \
-             because it is also limited by etcdctl's own rate limiter and CPU.";
+        let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies \
+            the same criteria. The real check can still fail on a cluster that passes here, \
+            because it is also limited by etcdctl's own rate limiter and CPU.";
         self.is_check_perf.then(|| note.to_owned())
     }
 
@@ -136,8 +136,8 @@ impl Load {
     pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
         if endpoints > 0 && (*options != ClusterOptions::default() || self.megabytes.is_some()) {
             return Err(Usage(
-                "--endpoints: a running cluster has its own zones, disks, flags and data; \
-                give only a rate, a ramp or `check-perf-*`"
+                "--endpoints: a running cluster has its own zones, disks, flags and data; give \
+                 only a rate, a ramp or `check-perf-*`"
                     .to_owned(),
             ));
         }
@@ -149,11 +149,16 @@ impl Load {
         if !cluster.has(via) && !["all", "leader", "follower"].contains(&via) {
             let last = cluster.size();
             return Err(Usage(format!(
-                "--load: expected `via=` with all, leader, follower, or n1 to n{last}; found `{via}`"
+                "--load: expected `via=` with all, leader, follower, or n1 to n{last}; found \
+                 `{via}`"
             )));
         }
         if via == "follower" && (cluster.size() == 1 || cluster.is_unequal) {
-            return Err(Usage("--load: `via=follower` needs followers that are all alike: name a member, such as n1".to_owned()));
+            return Err(Usage(
+                "--load: `via=follower` needs followers that are all alike: name a \
+                member, such as n1"
+                    .to_owned(),
+            ));
         }
         Ok(cluster)
     }

@@ -115,7 +115,7 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     if servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd") {
         notes.push(
             "These figures are detcd's, and do not predict how etcd behaves on a disk. To measure \
-         etcd, add `--server etcd=3.7`."
+             etcd, add `--server etcd=3.7`."
                 .to_owned(),
         );
     }

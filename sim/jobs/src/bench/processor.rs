@@ -40,9 +40,9 @@ impl Processor {
     }
 }
 
-const FIT_REQUIREMENTS: &str = "--cores: to fit the speed to the output of etcd's `benchmark`, add `--server`, and \
-     describe the load of that benchmark, as with `--load clients=100,reads=0%`. Otherwise give \
-     a speed, such as `150%`";
+const FIT_REQUIREMENTS: &str = "--cores: to fit the speed to the output of etcd's `benchmark`, \
+    add `--server`, and describe the load of that benchmark, as with `--load \
+    clients=100,reads=0%`. Otherwise give a speed, such as `150%`";
 
 /// The result of a real benchmark, and the simulated speed that matches it best.
 pub(super) struct Fit {
@@ -93,7 +93,7 @@ impl Fit {
             ),
             _ => {
                 "Your run of `benchmark` hardly depends on the processor, so no speed was fitted. \
-                  Repeat it with more clients."
+                 Repeat it with more clients."
                     .to_owned()
             }
         };

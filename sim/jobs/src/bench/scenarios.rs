@@ -41,8 +41,8 @@ const BUSY_CLIENTS_NOTE: &str =
 /// first, unless a scenario runs several of them in one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Names, groups or files of scenarios. If there is none, the `setup` is measured. If that is
-    /// the default too, the group `benchmarks` is.
+    /// Names, groups or files of scenarios. If the list is empty, `setup` is measured. If `setup`
+    /// is the default too, the group `benchmarks` is measured.
     pub scenarios: Vec<String>,
     /// A cluster and a load, in place of scenarios.
     pub setup: Setup,
@@ -172,8 +172,8 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
     let text = std::fs::read_to_string(file).in_file(file).about("--baseline")?;
     if text.is_empty() {
-        let why = "the file is empty. A shell empties the file after `>` before detsim can read it, \
-             so send the new figures to another file";
+        let why = "the file is empty. A shell empties the file after `>` before detsim can read \
+            it, so send the new figures to another file";
         return Err(wrong(why.to_owned()));
     }
     let stored = report::read_baseline(&text).map_err(wrong)?;

@@ -227,8 +227,8 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
         let night = joined.get_or_insert_with(|| part.clone());
         if (part.number, part.first_seed) != (night.number, night.first_seed) {
             return Err(Usage(format!(
-                "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: give all shards \
-                 the same archive",
+                "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: \
+                 give all shards the same archive",
                 shown(directory),
                 part.number,
                 night.number

@@ -23,9 +23,9 @@ pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";
 /// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
 
-const STAGGER: &str = "With the initial corruption check, members that start together wait for each \
-    other until their requests time out. Keep the check, and give each host another delay, for \
-    example with `ExecStartPre=/bin/sleep 2`.";
+const STAGGER: &str = "With the initial corruption check, members that start together wait for \
+    each other until their requests time out. Keep the check, and give each host another delay, \
+    for example with `ExecStartPre=/bin/sleep 2`.";
 
 /// The flags that must be equal on all members, with their defaults. If they differ, the smallest
 /// value decides for the whole cluster, or members disagree on whether an entry is valid.

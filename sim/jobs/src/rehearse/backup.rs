@@ -79,17 +79,26 @@ impl Backup {
     pub fn risks(&self) -> Vec<String> {
         let mut risks = Vec::new();
         if self.integrity == Integrity::Unhashed {
-            risks.push("The backup is a copy of a member's database, so restoring it needs --skip-hash-check. It has no \
-             hash, so a changed value would go unnoticed, and it lacks the writes that were \
-             only in the WAL. Use `etcdctl snapshot save`.".to_owned());
+            risks.push(
+                "The backup is a copy of a member's database, so restoring it needs \
+                --skip-hash-check. It has no hash, so a changed value would go unnoticed, and it \
+                lacks the writes that were only in the WAL. Use `etcdctl snapshot save`."
+                    .to_owned(),
+            );
         }
         if !self.held.alarms.is_empty() {
-            risks.push("The backup has an active alarm, so a restored cluster refuses writes until you run \
-             `etcdctl alarm disarm`.".to_owned());
+            risks.push(
+                "The backup has an active alarm, so a restored cluster refuses writes \
+                until you run `etcdctl alarm disarm`."
+                    .to_owned(),
+            );
         }
         if let Some(version) = &self.held.downgrade {
-            risks.push(format!("The backup was saved during a downgrade to {version}, and a restored cluster goes on with that \
-             downgrade. End it with `etcdctl downgrade cancel` unless you want it."));
+            risks.push(format!(
+                "The backup was saved during a downgrade to {version}, and a \
+                restored cluster goes on with that downgrade. End it with `etcdctl downgrade \
+                cancel` unless you want it."
+            ));
         }
         if self.content.live_keys == 0 {
             risks.push(

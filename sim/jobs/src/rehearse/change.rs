@@ -139,7 +139,11 @@ impl Change {
         let mut steps = Vec::new();
         let mut old = self.main.iter().filter_map(|it| it.from.as_ref());
         if self.has_further_steps() && old.any(|it| it.0.launcher.kind == LauncherKind::Pod) {
-            steps.push("First set the updateStrategy to OnDelete, so that Kubernetes restarts no member by itself.".to_owned());
+            steps.push(
+                "First set the updateStrategy to OnDelete, so that Kubernetes restarts no \
+                member by itself."
+                    .to_owned(),
+            );
         }
         let servers = |Move { from, to, .. }: &Move| Some([from.as_ref()?.1, to.as_ref()?.1]);
         let is_upgrade = self.main.iter().filter_map(servers).any(|[from, to]| from != to);
@@ -168,7 +172,8 @@ impl Change {
                      restart alone loses its data"
                 ),
                 Kind::Announce => format!(
-                    "run `etcdctl member update ID --peer-urls NEW-URL`, and restart it with {files}"
+                    "run `etcdctl member update ID --peer-urls NEW-URL`, and restart it with \
+                     {files}"
                 ),
                 Kind::Restart => format!("restart it with {files}"),
             };

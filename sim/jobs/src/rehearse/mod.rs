@@ -209,7 +209,11 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
         Some(deployment) => {
             let old = Round::begin(stage, Subject { deployment, ..subject }, "-old", Step::ALL)?;
             if !old.has_started() && !interrupt::is_requested() {
-                return Err(Usage("the current files do not create a cluster, so no change can be rehearsed: rehearse them without --to".to_owned()));
+                return Err(Usage(
+                    "the current files do not create a cluster, so no change can be \
+                    rehearsed: rehearse them without --to"
+                        .to_owned(),
+                ));
             }
             let running = old.subject;
             let server = subject.servers.len() - 1;

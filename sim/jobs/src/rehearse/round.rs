@@ -310,7 +310,7 @@ impl<'a> Round<'a> {
                 return judged.say(
                     Outcome::Undecided,
                     "The result is not reliable, because detsim had to guess a setting that this \
-                 step depends on.",
+                     step depends on.",
                 );
             }
             (Verdict::Skipped | Verdict::Undecided, _) => return judged.worsen(Outcome::Undecided),

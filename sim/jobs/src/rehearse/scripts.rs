@@ -140,7 +140,8 @@ impl Scripts {
             ),
             (None, _, Some(answer)) => (
                 format!(
-                    "The script restored nothing after detsim answered its question with `{answer}`."
+                    "The script restored nothing after detsim answered its question with \
+                     `{answer}`."
                 ),
                 "Give the script its arguments, and its answers with --answer.",
             ),
@@ -149,7 +150,8 @@ impl Scripts {
                     "The script may not have found its snapshot, which is {}.",
                     runbook.snapshot()
                 ),
-                "Give the script its arguments, or name its snapshot with --backup-dir and --backup-name.",
+                "Give the script its arguments, or name its snapshot with --backup-dir and \
+                 --backup-name.",
             ),
             _ => return None,
         };

@@ -44,8 +44,9 @@ macro_rules! steps {
 
 steps! {
     FirstStart "first-start": "The cluster is created, and serves clients.",
-    Ageing "ageing": "The cluster is restored from a backup and takes Raft snapshots. In a cluster of three \
-         or more, a member is replaced. The other steps begin with this aged cluster.",
+    Ageing "ageing": "The cluster is restored from a backup and takes Raft snapshots. In a \
+        cluster of three or more, a member is replaced. The other steps begin with this aged \
+        cluster.",
     AdvertisedUrls "advertised-urls": "Clients on another host dial each URL that a member \
         advertises.",
     Crash "crash": "The first member is killed, and its supervisor must restart it.",
@@ -57,11 +58,11 @@ steps! {
         timeouts.",
     SlowDisk "slow-disk": "The leader's disk stalls three times for 300 ms. That must cause no \
         election.",
-    Partition "partition": "A follower is partitioned from its peers, and returns. That must cause no election, \
-         and no probe may restart the follower.",
-    DiskLoss "disk-loss": "The leader loses its disk, and is started again as it is configured. In a cluster of \
-         three or more, the only other members that are running at that time have missed a \
-         write.",
+    Partition "partition": "A follower is partitioned from its peers, and returns. That must \
+        cause no election, and no probe may restart the follower.",
+    DiskLoss "disk-loss": "The leader loses its disk, and is started again as it is configured. \
+        In a cluster of three or more, the only other members that are running at that time have \
+        missed a write.",
     Replacement "replacement": "The first member is removed, added again, and started with an \
         empty disk as it is configured.",
     SecondCluster "second-cluster": "A second cluster is created from the same files, on empty \
@@ -69,15 +70,17 @@ steps! {
     LostQuorum "lost-quorum": "The quorum is lost for good. The survivor with the newest data is \
         started once with force-new-cluster, and the others join it on empty disks.",
     Quota "quota": "The database reaches its quota. Two seconds later an operator compacts it, \
-        defragments each member, and disarms the alarm. No probe may restart a member for the alarm.",
-    Defragmentation "defragmentation": "The members are defragmented one by one, under load. \
-        A lock must outlast a long defragmentation of a member that has handed over the leadership.",
-    Expiry "expiry": "All certificates expire. Open connections keep working, but a member restarts and \
-         cannot rejoin. Then the certificate files are renewed, without a restart.",
+        defragments each member, and disarms the alarm. No probe may restart a member for the \
+        alarm.",
+    Defragmentation "defragmentation": "The members are defragmented one by one, under load. A \
+        lock must outlast a long defragmentation of a member that has handed over the \
+        leadership.",
+    Expiry "expiry": "All certificates expire. Open connections keep working, but a member \
+        restarts and cannot rejoin. Then the certificate files are renewed, without a restart.",
     Restore "restore": "A backup is saved. Two seconds later all disks are lost, and the \
         cluster is restored from it.",
-    Backup "backup": "Your backup is restored. Each member must have all of the backup's keys, and accept \
-         new writes.",
+    Backup "backup": "Your backup is restored. Each member must have all of the backup's keys, \
+        and accept new writes.",
     Runbook "runbook": "Your scripts back the cluster up. Then a key is deleted by mistake, \
         and your restore script runs on every host. An operator starts etcd if the script has not. \
         The key must be back.",
@@ -340,7 +343,8 @@ impl<'a> Subject<'a> {
                 "The change is a downgrade."
             }
             Step::Downgrade if self.minors().is_some_and(|(old, new)| old != new && new < 6) => {
-                "`etcdctl downgrade` works only from etcd 3.6 on. The way back is to restore a backup."
+                "`etcdctl downgrade` works only from etcd 3.6 on. The way back is to restore a \
+                 backup."
             }
             _ => return None,
         })

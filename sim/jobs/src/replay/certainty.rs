@@ -56,7 +56,11 @@ pub(super) fn find(
     let kinds = kinds(&loaded.script);
     let certainty = certainty::find(&signature, at, &kinds, &mut judge);
     if certainty.moments.is_empty() {
-        return Err(Usage("--certainty: the time ran out before any repeat had ended; allow more, as with `--certainty=5m`".to_owned()));
+        return Err(Usage(
+            "--certainty: the time ran out before any repeat had ended; allow more, \
+            as with `--certainty=5m`"
+                .to_owned(),
+        ));
     }
     Ok(certainty)
 }

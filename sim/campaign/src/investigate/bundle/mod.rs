@@ -58,8 +58,8 @@ pub fn save(
     for name in imports(&mut plan) {
         let missing = || {
             Usage(format!(
-                "no bundle was written, because the snapshot {name}, which the run imports, cannot \
-             be opened"
+                "no bundle was written, because the snapshot {name}, which the run imports, \
+                 cannot be opened"
             ))
         };
         choice.inputs.open(name).ok_or_else(missing)?;
@@ -113,7 +113,9 @@ impl Bundle {
             load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
         // The user agrees to the statements that `programs` lists, so no seed may choose others.
         if plan.template().is_some() {
-            return Err("the bundle is damaged: its plan has random choices, which detsim never writes into a plan").in_file(file);
+            return Err("the bundle is damaged: its plan has random choices, which detsim never \
+                writes into a plan")
+            .in_file(file);
         }
         let servers = header::read(&plan.story).in_file(file)?.unwrap_or_default().servers;
         Ok(Bundle { record, archive, plan, servers })

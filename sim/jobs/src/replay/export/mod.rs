@@ -145,7 +145,8 @@ fn try_script(context: &Context, script: &Path, server: Option<&Server>) -> Resu
         format!(" In {} of these runs, it stopped early with \"{obstacle}\"", obstacles.len())
     });
     Ok(format!(
-        "`reproduce.sh` showed the bug in {sightings} of {RUNS} runs on real processes of {}.{unfinished}",
+        "`reproduce.sh` showed the bug in {sightings} of {RUNS} runs on real processes of \
+         {}.{unfinished}",
         server.version
     ))
 }

@@ -84,7 +84,7 @@ fn take_consequences(run: &mut RunRecord) {
     let causes =
         expected.iter().filter(|finding| policy.expected.iter().any(|name| finding.is_named(name)));
     let causes = Vec::from_iter(causes.filter_map(|cause| {
-        let cited = cause.operations.iter().map(|op| history.operations[op.0 as usize].invoked);
+        let cited = cause.operations.iter().map(|op| history.operation(*op).invoked);
         let since = cited.fold(cause.at, Time::min);
         Some((cause.known_rule()?, cause.checker.parse().ok()?, since, cluster(cause)))
     }));

@@ -1,8 +1,7 @@
 //! Short, human-readable descriptions of operations and replies, for findings.
 
 use detsim_record::{
-    Blob, CREATED_EARLIER, Command, History, KeyValue, MemberIndex, Operation, PerMember,
-    UNRECORDED, words,
+    Blob, CREATED_EARLIER, Command, History, KeyValue, MemberIndex, PerMember, UNRECORDED, words,
 };
 
 /// A member's name in the scenario.
@@ -14,13 +13,6 @@ pub fn member(history: &History, member: MemberIndex) -> String {
 pub fn identities(identities: &[u64]) -> String {
     let names: Vec<_> = identities.iter().map(|identity| format!("{identity:x}")).collect();
     format!("[{}]", names.join(" "))
-}
-
-/// An operation with its number: `op 4 (put a = 1)`.
-pub fn operation(operation: &Operation) -> String {
-    /// The most characters to print, so that a long transaction does not bury what is said of it.
-    const CHARS_MAX: usize = 70;
-    format!("op {} ({})", operation.id.0, words::cut(&words::call(&operation.call), CHARS_MAX))
 }
 
 /// The command of a log entry.

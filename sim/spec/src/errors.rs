@@ -239,7 +239,7 @@ pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a O
             && operation.login.is_none()
             && operation.reply().is_some()
     };
-    let own = operation.login.map(|login| &history.operations[login.0 as usize]);
+    let own = operation.login.map(|login| history.operation(login));
     own.or_else(|| history.operations.iter().filter(is_shared).rfind(|it| it.precedes(operation)))
 }
 

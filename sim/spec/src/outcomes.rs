@@ -90,20 +90,17 @@ pub fn revokes_token(call: &Call, login: &Call) -> bool {
 
 /// Whether all replies that carry a cluster id carry the same one.
 pub fn is_one_cluster(history: &History) -> bool {
-    let mut clusters = history.operations.iter().filter_map(|operation| match &operation.outcome {
-        Some(Outcome::Ok(reply)) => Some(reply.header.cluster_id).filter(|id| *id != 0),
-        _ => None,
-    });
+    let replies = history.operations.iter().filter_map(Operation::reply);
+    let mut clusters = replies.map(|reply| reply.header.cluster_id).filter(|id| *id != 0);
     clusters.next().is_none_or(|first| clusters.all(|other| other == first))
 }
 
 /// The request with the server-chosen lease id filled in; `None` if that id is unknown.
 pub fn resolved(operation: &Operation) -> Option<Call> {
-    match (&operation.call, completion(operation)) {
-        (&Call::LeaseGrant { id: 0, ttl_s }, Completion::Answered(reply)) => match reply.body {
-            Body::LeaseGrant { id, .. } => Some(Call::LeaseGrant { id, ttl_s }),
-            _ => None,
-        },
+    match (&operation.call, operation.body()) {
+        (&Call::LeaseGrant { id: 0, ttl_s }, Some(&Body::LeaseGrant { id, .. })) => {
+            Some(Call::LeaseGrant { id, ttl_s })
+        }
         (Call::LeaseGrant { id: 0, .. }, _) => None,
         (call, _) => Some(call.clone()),
     }

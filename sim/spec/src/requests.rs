@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::model::has_filters;
 use detsim_record::{
-    Body, Call, Compare, DeleteRange, KeyValue, Operator, Put, Range, RangeReply, Reply, Target,
-    Txn, TxnOp, TxnOpReply, TxnReply,
+    Body, Call, Compare, DeleteRange, KeyValue, Operation, Operator, Put, Range, RangeReply, Reply,
+    Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use crate::span::Span;
@@ -63,6 +64,13 @@ pub fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
         _ => {}
     }
     taken
+}
+
+/// The revision of the store just before an operation took effect, if the operation succeeded.
+pub fn revision_before(operation: &Operation) -> Option<i64> {
+    let reply = operation.reply()?;
+    let has_changed = taken(&operation.call, reply).steps.iter().any(Step::is_change);
+    Some(reply.header.revision - i64::from(has_changed))
 }
 
 impl<'a> Taken<'a> {
@@ -125,14 +133,7 @@ pub fn compared_version(compare: &Compare) -> Option<i64> {
 
 /// Whether a range reply lists every current key of its span, so that the others are absent.
 pub fn is_whole(range: &Range, reply: &RangeReply) -> bool {
-    let filters = [
-        range.min_mod_revision,
-        range.max_mod_revision,
-        range.min_create_revision,
-        range.max_create_revision,
-        range.revision,
-    ];
-    filters.iter().all(|filter| *filter == 0) && !range.count_only && !reply.more
+    !has_filters(range) && range.revision == 0 && !range.count_only && !reply.more
 }
 
 /// Whether a transaction's reply shows that it changed a key.

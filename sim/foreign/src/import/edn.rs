@@ -103,11 +103,7 @@ impl fmt::Display for Edn {
             Edn::Keyword(name) => write!(f, ":{name}"),
             Edn::Word(word) => f.write_str(word),
             Edn::List(items) => {
-                f.write_str("[")?;
-                for (index, item) in items.iter().enumerate() {
-                    write!(f, "{}{item}", if index == 0 { "" } else { " " })?;
-                }
-                f.write_str("]")
+                write!(f, "[{}]", Vec::from_iter(items.iter().map(Edn::to_string)).join(" "))
             }
             Edn::Set(items) => write!(f, "#{{{}}}", sorted(items.iter().map(Edn::to_string), " ")),
             Edn::Map(entries) => {

@@ -27,7 +27,7 @@ impl Record {
             Some(nth) => format!("operation {nth}: {what}"),
             None => what.to_string(),
         };
-        ImportError { path: path.to_owned(), line: Some(self.line), what }
+        ImportError::new(path, Some(self.line), what)
     }
 }
 
@@ -49,11 +49,7 @@ pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportErro
                 records.extend(items.into_iter().zip(1..).map(record));
             }
             Some(Ok(value)) => records.push(Record { line, nth: None, value }),
-            Some(Err(error)) => {
-                let line = Some(error.line());
-                let what = error.to_string();
-                return Err(ImportError { path: path.to_owned(), line, what });
-            }
+            Some(Err(error)) => return Err(ImportError::new(path, Some(error.line()), error)),
         }
     }
 }

@@ -49,12 +49,16 @@ pub struct ImportError {
 }
 
 impl ImportError {
+    fn new(path: &Path, line: Option<usize>, what: impl ToString) -> ImportError {
+        ImportError { path: path.to_owned(), line, what: what.to_string() }
+    }
+
     /// The error for an unrecognised format.
     fn unknown(path: &Path) -> ImportError {
         let what = "is not in a known history format: expected a detsim record, Porcupine or etcd \
                     robustness test operations in JSON, or a Jepsen or Elle history in EDN, in \
                     JSON or in a log";
-        ImportError { path: path.to_owned(), line: None, what: what.to_owned() }
+        ImportError::new(path, None, what)
     }
 }
 
@@ -144,6 +148,11 @@ impl Imported {
         Imported { parts, ..Imported::not_understood(format, Vec::new()) }
     }
 
+    /// A history that is checked in one piece.
+    fn whole(format: &'static str, evidence: Evidence) -> Imported {
+        Imported::of(format, vec![Part { of: String::new(), evidence }])
+    }
+
     fn not_understood(format: &'static str, not_understood: Vec<String>) -> Imported {
         Imported { format, parts: Vec::new(), not_understood, conventions: Vec::new() }
     }
@@ -220,12 +229,7 @@ fn is_json(text: &str) -> bool {
 
 /// Reads a file. Invalid UTF-8 is reported as an unknown format.
 fn text(path: &Path) -> Result<String, ImportError> {
-    let fail = |error: std::io::Error| ImportError {
-        path: path.to_owned(),
-        line: None,
-        what: error.to_string(),
-    };
-    let bytes = std::fs::read(path).map_err(fail)?;
+    let bytes = std::fs::read(path).map_err(|error| ImportError::new(path, None, error))?;
     String::from_utf8(bytes).map_err(|_| ImportError::unknown(path))
 }
 
@@ -238,18 +242,14 @@ struct Shape {
 
 fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     // The error names line and column.
-    let broken = |error: serde_json::Error| ImportError {
-        path: path.to_owned(),
-        line: None,
-        what: error.to_string(),
-    };
+    let broken = |error: serde_json::Error| ImportError::new(path, None, error);
     let (history, internals) = match serde_json::from_str(text).map_err(broken)? {
         Shape { history: Some(_), .. } => {
             let record = RunRecord::from_json(text).map_err(broken)?;
             // Older records, and those of imported histories, say nothing of a script.
             if !record.policy.checkers.is_empty() || record.execution != Default::default() {
                 let evidence = Evidence::Run(Box::new(record));
-                return Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]));
+                return Ok(Imported::whole("detsim", evidence));
             }
             (record.history, Some(record.internals))
         }
@@ -263,7 +263,7 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     let history = Box::new(history);
     let checkers = Checker::ALL;
     let evidence = Evidence::Recorded { history, internals, checkers, locations: Vec::new() };
-    Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]))
+    Ok(Imported::whole("detsim", evidence))
 }
 
 /// An operation of another database: its key, the operation, and its accesses.

@@ -127,20 +127,11 @@ impl Order {
         let starts = (0..self.nodes.len() as u32).filter(is_knotted);
         let starts =
             starts.filter(|&node| matches!(self.nodes[node as usize], Vertex::Operation(_)));
-        let mut best: Option<Vec<u32>> = None;
-        let mut tried = 0;
-        for start in starts {
-            if let Some(cycle) = self.cycle_through(start, waits) {
-                tried += 1;
-                if best.as_ref().is_none_or(|best| cycle.len() < best.len()) {
-                    best = Some(cycle);
-                }
-            }
-            if tried == STARTS_MAX {
-                break;
-            }
-        }
-        best.expect("nodes that wait for each other have a cycle through an operation")
+        let cycles = starts.filter_map(|start| self.cycle_through(start, waits));
+        cycles
+            .take(STARTS_MAX)
+            .min_by_key(Vec::len)
+            .expect("nodes that wait for each other have a cycle through an operation")
     }
 
     /// The shortest cycle through `start`, which appears at both ends of the result.
@@ -206,11 +197,9 @@ impl Order {
     fn explain(&self, operations: &[Operation], path: &[u32], closed: Closed) -> Violation {
         let (mut indices, kinds) = self.steps(path);
         let name = |index: &usize| operations[*index].name();
-        let mut text = "the reads require ".to_owned();
-        for (nth, pair) in indices.windows(2).enumerate() {
-            let and = if nth == 0 { "" } else { ", and " };
-            text += &format!("{and}{} before {}", name(&pair[0]), name(&pair[1]));
-        }
+        let steps =
+            indices.windows(2).map(|pair| format!("{} before {}", name(&pair[0]), name(&pair[1])));
+        let mut text = format!("the reads require {}", Vec::from_iter(steps).join(", and "));
         let misses = kinds.iter().filter(|kind| kind.misses).count();
         let finds = kinds.iter().any(|kind| kind.finds);
         let rules = match (misses, finds) {

@@ -3,7 +3,7 @@
 
 use super::states::{CellEffect, Machine, Precondition, Step};
 use super::values::{UNOBSERVED, Value};
-use detsim_judge::check::Calls;
+use detsim_judge::check::{Calls, mix};
 
 /// How often an operation of unknown outcome may be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,12 +232,4 @@ impl<'a> Position<'a> {
             }
         }
     }
-}
-
-/// Hashes two numbers to 128 bits.
-fn mix(a: u64, b: u64) -> u128 {
-    const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-    let x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD).wrapping_mul(SPREAD | 1);
-    let x = (x ^ (x >> 67)).wrapping_mul(SPREAD | 1);
-    x ^ (x >> 61)
 }

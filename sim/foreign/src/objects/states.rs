@@ -93,6 +93,14 @@ pub(super) struct Machine {
     pub texts: Vec<String>,
 }
 
+impl Machine {
+    /// The steps of each required operation, and then of each class of optional operations.
+    pub fn steps(&self) -> impl Iterator<Item = &[Step<Value>]> {
+        let required = self.required.iter().map(|it| &*it.steps);
+        required.chain(self.optional.iter().map(|it| &*it.steps))
+    }
+}
+
 /// Checks a history by search.
 pub(super) fn judge(
     operations: &[Operation],
@@ -349,12 +357,11 @@ fn unwritten(
     operations: &[Operation],
     touches: &[Vec<CellAccess>],
 ) -> Vec<Violation> {
-    let Machine { required, optional, initial, values, .. } = machine;
+    let Machine { required, initial, values, .. } = machine;
     let mut is_given = vec![false; values.count()];
     let mut give = |value: Value| values.reach(value).for_each(|it| is_given[it as usize] = true);
     initial.iter().for_each(|value| give(*value));
-    let steps = required.iter().map(|it| &it.steps).chain(optional.iter().map(|it| &it.steps));
-    for step in steps.flatten() {
+    for step in machine.steps().flatten() {
         if let CellEffect::Set(value) = step.does {
             give(value);
         }

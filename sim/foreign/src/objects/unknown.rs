@@ -27,12 +27,9 @@ impl Unknown {
         let count = values.count();
         let mut givers = vec![Vec::new(); count];
         let mut is_passed = vec![false; count];
-        let is_plain = |steps: &Vec<Step<Value>>| {
+        let is_plain = machine.steps().all(|steps| {
             steps.len() == 1 && !matches!(steps[0].does, CellEffect::Append(_) | CellEffect::Next)
-        };
-        let mut all =
-            required.iter().map(|it| &it.steps).chain(optional.iter().map(|it| &it.steps));
-        let is_plain = all.all(is_plain);
+        });
         for (alike, steps) in (0..).zip(optional.iter().map(|alike| &alike.steps)) {
             for step in steps {
                 if let Precondition::Is(value) = step.meets {

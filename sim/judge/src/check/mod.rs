@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Call, CheckReport, External, History, Internals, Unknown};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
-pub use safety::linearizability::calls::Calls;
+pub use safety::linearizability::calls::{Calls, mix};
 pub use safety::linearizability::longest_order;
 pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
@@ -42,6 +42,7 @@ use self::safety::{
     answers, apps, authorization, by_revision, headers, leases, linearizability, monitoring, reads,
     restores, watch,
 };
+use self::selection::SEARCH_STEPS;
 use self::stores::{Forced, Served, Store, Undecoded, View};
 use self::support::floors::Floors;
 use self::support::progress::Progress;
@@ -72,7 +73,7 @@ pub(crate) fn unabridged(
     let run = View::of(history, internals);
     let exemption = Exemption::ForcedNewCluster;
     let forced = internals.and_then(|internals| Forced::of(history, internals));
-    let forced = forced.filter(|_| !selection.withheld().contains(&exemption));
+    let forced = forced.filter(|_| !selection.withheld.contains(&exemption));
     let stores = stores::split(&run, forced.as_ref());
     let passes = Vec::from_iter(stores.iter().map(|_| OnceCell::new()));
     let subjects = Vec::from_iter(
@@ -137,7 +138,7 @@ fn across_stores(
         Checker::Monitoring if history.external.is_none() && has_pages() => {
             Some(monitoring::check(history, internals.filter(|_| !is_forced)))
         }
-        Checker::Process => Some(liveness::exits::check(history, subjects[0].selection.withheld())),
+        Checker::Process => Some(liveness::exits::check(history, &subjects[0].selection.withheld)),
         _ => None,
     }
 }
@@ -175,7 +176,7 @@ impl<'a> Subject<'a> {
         selection: &'a Selection,
     ) -> Subject<'a> {
         let health = |view: &'a View<'a>| {
-            Health::of(&view.history, view.internals.as_deref(), selection.withheld())
+            Health::of(&view.history, view.internals.as_deref(), &selection.withheld)
         };
         Subject {
             store,
@@ -190,9 +191,8 @@ impl<'a> Subject<'a> {
 
     fn pass(&self) -> &'a linearizability::Outcome {
         let View { history, internals } = self.store.effects();
-        self.pass.get_or_init(|| {
-            linearizability::check(history, internals.as_deref(), self.selection.steps())
-        })
+        self.pass
+            .get_or_init(|| linearizability::check(history, internals.as_deref(), SEARCH_STEPS))
     }
 
     /// The order of all its effects, if that is known.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Finding, MemberIndex, Obligations, OpId, Operation, Rule, Time, Unknown, Waived,
-    Waiver,
+    CheckReport, Finding, History, MemberIndex, Obligations, OpId, Operation, Rule, Time, Unknown,
+    Waived, Waiver,
 };
 use detsim_spec::answers::Disagreement;
 use detsim_spec::describe;
@@ -67,7 +67,7 @@ pub(super) struct Violation {
 impl Violation {
     /// The violation that one wrong answer is.
     pub fn of(operation: &Operation, wrong: Disagreement) -> Violation {
-        let explanation = format!("{}: {}", describe::operation(operation), wrong.text);
+        let explanation = format!("{}: {}", operation, wrong.text);
         Violation { rule: wrong.rule, evidence: Evidence::of(&[operation]), explanation }
     }
 }
@@ -113,8 +113,22 @@ impl Report {
 
     /// Records a finding about one operation. `fact` continues a sentence that begins with it.
     pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
-        let explanation = format!("{} {fact}", describe::operation(operation));
+        let explanation = format!("{} {fact}", operation);
         self.find(rule, Evidence::of(&[operation]), explanation);
+    }
+
+    /// Records a finding about a member's state at a time. `fact` continues a sentence that begins
+    /// with the member's name.
+    pub fn blame_member(
+        &mut self,
+        history: &History,
+        rule: Rule,
+        (member, at): (MemberIndex, Time),
+        fact: &str,
+    ) {
+        let text =
+            format!("at {} ms, {} {fact}", at.0 / 1_000_000, describe::member(history, member));
+        self.find(rule, Evidence::internal(vec![member], at), text);
     }
 
     /// Says which assertion of an application the last finding is about.
@@ -132,7 +146,7 @@ impl Report {
 
     /// Counts an obligation that is waived.
     pub fn exempt(&mut self, rule: Rule, exemption: Waiver) {
-        *self.obligations.entry((rule, Some(exemption))).or_default() += 1;
+        self.is_owed(rule, Some(exemption));
     }
 
     /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.

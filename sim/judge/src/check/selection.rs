@@ -3,7 +3,7 @@
 use detsim_record::{Checker, Exemption};
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
-const SEARCH_STEPS: u64 = 20_000_000;
+pub(super) const SEARCH_STEPS: u64 = 20_000_000;
 
 /// Whether it holds for a cluster whose processes, users and faults are unknown.
 pub(super) fn needs_only_keys(checker: Checker) -> bool {
@@ -42,8 +42,8 @@ pub(super) fn reads_log(checker: Checker) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     checkers: Vec<Checker>,
-    search_steps: u64,
-    withheld: Vec<Exemption>,
+    /// The exemptions that the checkers do not grant.
+    pub(super) withheld: Vec<Exemption>,
 }
 
 impl Selection {
@@ -54,29 +54,13 @@ impl Selection {
 
     /// The given checkers.
     pub fn of(checkers: &[Checker]) -> Selection {
-        Selection { checkers: checkers.to_vec(), search_steps: SEARCH_STEPS, withheld: Vec::new() }
-    }
-
-    /// Sets the step budget of the linearizability search.
-    #[must_use]
-    pub fn search_steps(self, search_steps: u64) -> Selection {
-        Selection { search_steps, ..self }
+        Selection { checkers: checkers.to_vec(), withheld: Vec::new() }
     }
 
     /// Checks what these exemptions would waive, which shows whether a run needs them.
     #[must_use]
     pub fn without(self, withheld: Vec<Exemption>) -> Selection {
         Selection { withheld, ..self }
-    }
-
-    /// The exemptions that are not granted.
-    pub(super) fn withheld(&self) -> &[Exemption] {
-        &self.withheld
-    }
-
-    /// The step budget of the linearizability search.
-    pub(super) fn steps(&self) -> u64 {
-        self.search_steps
     }
 
     /// Whether the checker is selected.

@@ -9,7 +9,7 @@ use std::cell::OnceCell;
 use detsim_record::{Call, Finding, History, Leadership, MemberIndex, Operation, Time};
 use detsim_spec::model::{Refusal, Span};
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
-use detsim_spec::requests::{Step, deletions, puts, ranges, taken};
+use detsim_spec::requests::{deletions, puts, ranges, revision_before};
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
 use crate::check::support::real_time::HighestRevisions;
@@ -41,12 +41,11 @@ pub(crate) struct Data {
 
 fn regressions(history: &History) -> Vec<Regression> {
     let requests = history.operations.iter().filter(|it| it.call.is_linearizable());
-    let answered = requests.filter_map(|it| Some((it, it.reply()?)));
-    let returned = answered.clone().map(|(it, reply)| (reply.header.revision, it));
-    let (highest, mut found) = (HighestRevisions::of(returned.collect()), Vec::new());
-    for (later, reply) in answered {
-        let is_change = taken(&later.call, reply).steps.iter().any(Step::is_change);
-        let met = reply.header.revision - i64::from(is_change);
+    let returned = requests.clone().filter_map(|it| Some((it.revision()?, it)));
+    let highest = HighestRevisions::of(returned.collect());
+    let mut found = Vec::new();
+    for later in requests {
+        let Some(met) = revision_before(later) else { continue };
         if let Some((revision, earlier)) = highest.before(later).filter(|it| met < it.0) {
             let (ahead, behind, at) = (earlier.member, later.member, later.completed);
             found.push(Regression { ahead, behind, at, by: (revision - met) as usize });

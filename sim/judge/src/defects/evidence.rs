@@ -9,7 +9,7 @@ use detsim_record::{
     RunRecord, Time, Watch, WatchMessage, Watched,
 };
 use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
-use detsim_spec::requests::{Step, puts, taken};
+use detsim_spec::requests::{puts, revision_before};
 
 use super::Defect;
 use super::divergence::Data;
@@ -240,11 +240,10 @@ impl<'a> Case<'a> {
     fn lacks_only_what_followed_a_removal(&self, read: &Operation, id: u64) -> bool {
         let removals =
             self.earlier().filter(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
-        let revision = |operation: &Operation| Some(operation.reply()?.header.revision);
         removals.take(1).any(|removal| {
             self.earlier()
                 .filter(|it| it.precedes(removal))
-                .all(|it| revision(it) <= revision(read))
+                .all(|it| it.revision() <= read.revision())
         })
     }
 
@@ -483,13 +482,6 @@ impl<'a> Case<'a> {
             .operations
             .iter()
             .filter(|it| created.at <= it.invoked && it.call.is_linearizable());
-        let revision_before = |operation: &Operation| {
-            let reply = operation.reply()?;
-            Some(
-                reply.header.revision
-                    - i64::from(taken(&operation.call, reply).steps.iter().any(Step::is_change)),
-            )
-        };
         let newest = later.filter_map(revision_before).min().unwrap_or(i64::MAX);
         self.has_message(|response| {
             response.at <= first

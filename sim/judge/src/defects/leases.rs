@@ -10,11 +10,8 @@ use detsim_record::{
 use super::evidence::{Case, IN_PROGRESS};
 use crate::check::UNAVAILABLE_RENEWALS;
 use detsim_spec::deadlines::{catch_up, request_timeout};
-use detsim_spec::model::NOT_PRIMARY;
+use detsim_spec::model::{NOT_PRIMARY, TTL_MAX_S};
 use detsim_spec::outcomes::is_client_timeout;
-
-/// etcd's longest TTL in seconds (`MaxLeaseTTL`).
-const TTL_MAX_S: i64 = 9_000_000_000;
 
 /// Whether a leader of this release revokes nothing while its raft loop is stuck on the disk
 /// (etcd-io/etcd#17465 and #17425).

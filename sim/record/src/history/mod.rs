@@ -21,7 +21,7 @@ pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
 pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
-use crate::Imported;
+use crate::{Imported, words};
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.
@@ -120,6 +120,19 @@ impl Operation {
     /// The body of its reply, if it has succeeded.
     pub fn body(&self) -> Option<&Body> {
         Some(&self.reply()?.body)
+    }
+
+    /// The revision in the header of the reply, if the operation succeeded.
+    pub fn revision(&self) -> Option<i64> {
+        Some(self.reply()?.header.revision)
+    }
+}
+
+/// Shows the number and the request, as findings cite them: `op 4 (put a = 1)`.
+impl std::fmt::Display for Operation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // A long transaction is truncated, so that it does not bury the rest of the sentence.
+        write!(f, "op {} ({})", self.id.0, words::cut(&words::call(&self.call), 70))
     }
 }
 
@@ -441,6 +454,21 @@ impl History {
     pub fn recovery_within(&self, at: Time) -> Duration {
         let extended = self.recovery_extensions.iter().rfind(|(since, _)| *since <= at);
         Duration::from_millis(extended.map_or(self.settings.recovery_within_ms, |it| it.1))
+    }
+
+    /// The time by which the cluster must have recovered in a period without faults.
+    pub fn recovery_deadline(&self, period: &QuietPeriod) -> Time {
+        period.healed.after(self.recovery_within(period.until))
+    }
+
+    /// The operation with this number. Panics if the history does not have it.
+    pub fn operation(&self, op: OpId) -> &Operation {
+        &self.operations[op.0 as usize]
+    }
+
+    /// The operations that were sent to a member, in the order of their invocations.
+    pub fn sent_to(&self, member: MemberIndex) -> impl Iterator<Item = &Operation> + Clone {
+        self.operations.iter().filter(move |operation| operation.member == member)
     }
 
     /// The number of the operation that is invoked next.

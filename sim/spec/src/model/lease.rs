@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::Blob;
 
 /// The longest TTL in seconds.
-const TTL_MAX_S: i64 = 9_000_000_000;
+pub const TTL_MAX_S: i64 = 9_000_000_000;
 
 /// A lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,11 +29,6 @@ enum Undo {
 pub(super) struct Leases {
     live: BTreeMap<i64, Lease>,
     journal: Vec<Undo>,
-}
-
-/// Whether a requested TTL exceeds the maximum.
-pub(super) fn ttl_is_too_large(ttl_s: i64) -> bool {
-    ttl_s > TTL_MAX_S
 }
 
 impl Leases {

@@ -23,9 +23,9 @@ use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, History, Imported, KeyValue, Put, Range, RangeReply,
     Restored, Settings, SortTarget,
 };
-pub use lease::Lease;
 use lease::Leases;
-pub(crate) use range::{by_target, shown, stream_refusal};
+pub use lease::{Lease, TTL_MAX_S};
+pub(crate) use range::{by_target, has_filters, shown, stream_refusal};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use store::Change;
 use store::Store;
@@ -69,15 +69,9 @@ impl Answer {
 pub struct Checkpoint {
     changes: usize,
     lease_steps: usize,
-    revision: i64,
+    /// The store's revision when the checkpoint was taken.
+    pub revision: i64,
     compact_revision: i64,
-}
-
-impl Checkpoint {
-    /// The revision at the checkpoint.
-    pub fn revision(&self) -> i64 {
-        self.revision
-    }
 }
 
 /// The state of a cluster.
@@ -216,7 +210,7 @@ impl Model {
         }
         let mut refusals = Vec::new();
         match call {
-            Call::Range(range) => refusals.extend(self.range_refusal(range)),
+            Call::Range(range) => refusals.extend(self.revision_refusal(range.revision.max(0))),
             Call::Put(put) => self.put_refusals(put, &mut refusals),
             Call::Txn(txn) => return self.txn_refusals(txn),
             &Call::Compact { revision, .. } => refusals.extend(self.compact_refusal(revision)),
@@ -387,9 +381,10 @@ impl Model {
         Body::LeaseTimeToLive { id, ttl_s: lease.ttl_s, granted_ttl_s: lease.ttl_s, keys: attached }
     }
 
-    fn range_refusal(&self, range: &Range) -> Option<Refusal> {
-        match range.revision {
-            ..=0 => None,
+    /// Why keys cannot be read at a revision, if they cannot. 0 stands for the newest revision.
+    fn revision_refusal(&self, revision: i64) -> Option<Refusal> {
+        match revision {
+            0 => None,
             revision if revision > self.revision => Some(Refusal::FutureRevision),
             revision if revision < self.compact_revision => Some(Refusal::Compacted),
             _ => None,

@@ -59,15 +59,14 @@ pub fn stream_refusal(range: &Range) -> Option<&'static str> {
     }
 }
 
-fn has_filters(range: &Range) -> bool {
+/// Whether a range filters its keys by their mod revisions or create revisions.
+pub fn has_filters(range: &Range) -> bool {
     [
         range.min_mod_revision,
         range.max_mod_revision,
         range.min_create_revision,
         range.max_create_revision,
-    ]
-    .iter()
-    .any(|&bound| bound != 0)
+    ] != [0; 4]
 }
 
 fn passes(range: &Range, kv: &KeyValue) -> bool {

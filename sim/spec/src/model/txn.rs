@@ -4,8 +4,7 @@
 //! the transaction; so do the checks. Operations see the effects of earlier ones.
 
 use detsim_record::{
-    Blob, Body, Compare, DeleteRange, KeyValue, Operator, Put, Range, Target, Txn, TxnOp,
-    TxnOpReply, TxnReply,
+    Blob, Body, Compare, KeyValue, Operator, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use super::{Model, Refusal, Span};
@@ -69,7 +68,8 @@ impl Model {
         let mut nested = path.nested.iter();
         for op in branch(txn, path.succeeded) {
             match op {
-                TxnOp::Range(range) => refusals.extend(self.txn_range_refusal(range)),
+                // In a transaction, etcd takes a negative revision literally.
+                TxnOp::Range(range) => refusals.extend(self.revision_refusal(range.revision)),
                 TxnOp::Put(put) => self.put_refusals(put, refusals),
                 TxnOp::DeleteRange(_) => {}
                 TxnOp::Txn(txn) => {
@@ -77,16 +77,6 @@ impl Model {
                     self.check(txn, path, refusals);
                 }
             }
-        }
-    }
-
-    /// In a transaction only 0 means the newest revision; a negative one is taken literally.
-    fn txn_range_refusal(&self, range: &Range) -> Option<Refusal> {
-        match range.revision {
-            0 => None,
-            revision if revision > self.revision() => Some(Refusal::FutureRevision),
-            revision if revision < self.compact_revision() => Some(Refusal::Compacted),
-            _ => None,
         }
     }
 
@@ -98,8 +88,14 @@ impl Model {
                 TxnOp::Range(range) => {
                     TxnOpReply::Range { revision: self.pending(), reply: self.range_now(range) }
                 }
-                TxnOp::Put(put) => self.execute_put(put),
-                TxnOp::DeleteRange(delete) => self.execute_delete(delete),
+                TxnOp::Put(put) => {
+                    let prev_kv = self.put(put);
+                    TxnOpReply::Put { revision: self.pending(), prev_kv }
+                }
+                TxnOp::DeleteRange(delete) => {
+                    let (deleted, prev_kvs) = self.delete_range(delete);
+                    TxnOpReply::DeleteRange { revision: self.pending(), deleted, prev_kvs }
+                }
                 TxnOp::Txn(txn) => {
                     let path = nested.next().expect("each nested transaction has its path");
                     TxnOpReply::Txn(self.execute(txn, path))
@@ -107,16 +103,6 @@ impl Model {
             });
         }
         TxnReply { succeeded: path.succeeded, responses }
-    }
-
-    fn execute_put(&mut self, put: &Put) -> TxnOpReply {
-        let prev_kv = self.put(put);
-        TxnOpReply::Put { revision: self.pending(), prev_kv }
-    }
-
-    fn execute_delete(&mut self, delete: &DeleteRange) -> TxnOpReply {
-        let (deleted, prev_kvs) = self.delete_range(delete);
-        TxnOpReply::DeleteRange { revision: self.pending(), deleted, prev_kvs }
     }
 }
 

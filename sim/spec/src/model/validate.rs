@@ -2,32 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Call, DeleteRange, Put, Range, Txn, TxnOp};
+use detsim_record::{Blob, Call, Put, Txn, TxnOp};
 
-use super::lease::ttl_is_too_large;
+use super::lease::TTL_MAX_S;
 use super::{Refusal, Span};
 
 /// Refuses requests that are invalid in any state.
 pub(super) fn validate(call: &Call, max_txn_ops: usize) -> Result<(), Refusal> {
     match call {
-        Call::Range(range) => check_range(range),
+        Call::Range(range) => require_key(&range.key),
         Call::Put(put) => check_put(put),
-        Call::DeleteRange(delete) => check_delete(delete),
+        Call::DeleteRange(delete) => require_key(&delete.key),
         Call::Txn(txn) => {
             check_txn(txn, max_txn_ops)?;
             check_overlaps(&txn.success)?;
             check_overlaps(&txn.failure)?;
             Ok(())
         }
-        Call::LeaseGrant { ttl_s, .. } if ttl_is_too_large(*ttl_s) => {
-            Err(Refusal::LeaseTtlTooLarge)
-        }
+        Call::LeaseGrant { ttl_s, .. } if *ttl_s > TTL_MAX_S => Err(Refusal::LeaseTtlTooLarge),
         _ => Ok(()),
     }
-}
-
-fn check_range(range: &Range) -> Result<(), Refusal> {
-    require_key(&range.key)
 }
 
 fn check_put(put: &Put) -> Result<(), Refusal> {
@@ -39,10 +33,6 @@ fn check_put(put: &Put) -> Result<(), Refusal> {
         return Err(Refusal::LeaseProvided);
     }
     Ok(())
-}
-
-fn check_delete(delete: &DeleteRange) -> Result<(), Refusal> {
-    require_key(&delete.key)
 }
 
 fn require_key(key: &Blob) -> Result<(), Refusal> {
@@ -58,9 +48,9 @@ fn check_txn(txn: &Txn, limit: usize) -> Result<(), Refusal> {
     }
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
-            TxnOp::Range(range) => check_range(range)?,
+            TxnOp::Range(range) => require_key(&range.key)?,
             TxnOp::Put(put) => check_put(put)?,
-            TxnOp::DeleteRange(delete) => check_delete(delete)?,
+            TxnOp::DeleteRange(delete) => require_key(&delete.key)?,
             TxnOp::Txn(nested) => check_txn(nested, rest)?,
         }
     }
@@ -106,10 +96,7 @@ fn check_overlaps(ops: &[TxnOp]) -> Result<Touched<'_>, Refusal> {
             touched.put(key)?;
         }
         for key in &failure.puts {
-            if touched.deleted(key) {
-                return Err(Refusal::DuplicateKey);
-            }
-            if !touched.puts.insert(key) && !success.puts.contains(key) {
+            if touched.deleted(key) || !touched.puts.insert(key) && !success.puts.contains(key) {
                 return Err(Refusal::DuplicateKey);
             }
         }

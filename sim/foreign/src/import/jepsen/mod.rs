@@ -74,7 +74,7 @@ pub(super) fn log(
 }
 
 fn error(path: &Path, (line, what): Wrong) -> ImportError {
-    ImportError { path: path.to_owned(), line: Some(line), what }
+    ImportError::new(path, Some(line), what)
 }
 
 fn of_maps(

@@ -18,7 +18,7 @@ use detsim_record::{
 use super::json::{Record, records};
 use super::porcupine::Envelope;
 use super::unsupported::Unsupported;
-use super::{Assumptions, Evidence, ImportError, Imported, Part, text};
+use super::{Assumptions, Evidence, ImportError, Imported, text};
 use detsim_judge::check::Checker;
 
 const FORMAT: &str = "etcd's robustness tests";
@@ -35,7 +35,7 @@ pub(super) fn is_operation(record: &Record) -> bool {
 
 /// Reads the report in a directory.
 pub(super) fn directory(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
-    let fail = |what: String| ImportError { path: path.to_owned(), line: None, what };
+    let fail = |what: String| ImportError::new(path, None, what);
     let read = |name: &str| -> Result<Vec<File>, ImportError> {
         let paths = files(path, name).map_err(|error| fail(error.to_string()))?;
         let read = |path: PathBuf| records(&path, &text(&path)?).map(|records| (path, records));
@@ -196,10 +196,11 @@ impl Report<'_> {
     }
 
     fn finish(mut self) -> Imported {
-        let revisions = self.operations.iter().filter_map(|(it, ..)| match &it.outcome {
-            Some(Outcome::Ok(reply)) => Some(reply.header.revision).filter(|it| *it != UNRECORDED),
-            _ => None,
-        });
+        let revisions = self
+            .operations
+            .iter()
+            .filter_map(|(it, ..)| it.revision())
+            .filter(|revision| *revision != UNRECORDED);
         if let Some(oldest @ 3..) = revisions.min() {
             let what = format!(
                 "the oldest revision is {oldest}, so the store may not have been empty at the \
@@ -227,7 +228,7 @@ impl Report<'_> {
         let checkers = &[Checker::Linearizability, Checker::Watch];
         let history = Box::new(history);
         let evidence = Evidence::Recorded { history, internals: None, checkers, locations };
-        Imported::of(FORMAT, vec![Part { of: String::new(), evidence }])
+        Imported::whole(FORMAT, evidence)
     }
 }
 

@@ -29,7 +29,7 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
             && matches!(completion(operation), Completion::Failed | Completion::Unknown)
     };
     let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
-    let (read, member) = (describe::operation(failed), describe::member(history, failed.member));
+    let (read, member) = (failed, describe::member(history, failed.member));
     Some(format!("{read} failed, though there was no election and {member} did not restart"))
 }
 

@@ -23,11 +23,9 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     };
     let busy = &health.history.harness_busy[..];
     for (exemption, periods) in [(Exemption::SlowHardware, slow), (Exemption::BusyHarness, busy)] {
-        all.extend(
-            periods
-                .iter()
-                .map(|&(from, until)| Window::new(exemption, Scope::Cluster, from, until)),
-        );
+        for &(from, until) in periods {
+            all.push(Window::new(exemption, Scope::Cluster, from, until));
+        }
     }
     all
 }

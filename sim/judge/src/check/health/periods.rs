@@ -349,7 +349,7 @@ fn during_any_fault(
         let quiet = health.quiet_periods().iter().filter(|it| cause.from <= it.healed);
         let due = quiet
             .filter(|it| it.survivors.contains(&served.member))
-            .map(|it| it.healed.after(history.recovery_within(it.until)));
+            .map(|period| history.recovery_deadline(period));
         Excuse { from, until: due.fold(until, Time::min), waiver }
     };
     let mut all = Vec::from_iter(causes.iter().filter(|it| !it.is_load()).map(of_cause));
@@ -389,8 +389,7 @@ fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
     }
     // A leader drops proposals until its transfer ends, even if the client has given up.
     for transfer in all.iter_mut().filter(|it| it.exemption == Exemption::LeaderTransfer) {
-        let Some(request) = transfer.operation.map(|it| &health.history.operations[it.0 as usize])
-        else {
+        let Some(request) = transfer.operation.map(|it| health.history.operation(it)) else {
             continue;
         };
         let lingers =

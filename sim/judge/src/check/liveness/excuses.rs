@@ -98,7 +98,7 @@ fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 /// Whether a request went unserved that was sent when recovery was due, and ended before any fault.
 pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> bool {
     let is_due = |period: &QuietPeriod| {
-        period.healed.after(health.history.recovery_within(period.until)) <= operation.invoked
+        health.history.recovery_deadline(period) <= operation.invoked
             && operation.completed <= period.until
     };
     health.quiet_period(operation.member, operation.invoked).is_some_and(is_due)
@@ -138,10 +138,10 @@ fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let ended = health
         .disconnection(operation)
         .filter(|window| unmet.rule == Rule::Hangs && window.from <= until);
-    let oldest =
-        health.history.operations.iter().find(|other| {
-            (other.member, other.completed) == (operation.member, operation.completed)
-        });
+    let oldest = health
+        .history
+        .sent_to(operation.member)
+        .find(|other| other.completed == operation.completed);
     let oldest = oldest.filter(|_| has_error(unmet, Meaning::Connection)).unwrap_or(operation);
     let dead = || [operation, oldest].iter().find_map(|it| health.dead_connection(it, until));
     ended.map(Window::waiver).or_else(dead)
@@ -168,13 +168,11 @@ fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
     let has_failed = unmet.allowed.is_none() && has_error(unmet, Meaning::Connection);
     let process = health.history.process_of(operation).filter(|_| has_failed)?;
-    let mut answered = health
-        .history
-        .operations
-        .iter()
-        .filter(|it| it.reply().is_some() && it.precedes(operation));
-    let is_reached = answered
-        .any(|it| it.member == operation.member && health.history.process_of(it) == Some(process));
+    let is_reached = health.history.sent_to(operation.member).any(|earlier| {
+        earlier.reply().is_some()
+            && earlier.precedes(operation)
+            && health.history.process_of(earlier) == Some(process)
+    });
     (!is_reached).then_some(Exemption::Starting.since(process.started))
 }
 
@@ -262,9 +260,7 @@ pub(in crate::check) fn competing_change(
 /// if its proposal is lost.
 fn lost_change(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, allowed, .. } = *unmet;
-    let is_due = |period: &QuietPeriod| {
-        period.healed.after(health.history.recovery_within(period.until)) <= from
-    };
+    let is_due = |period: &QuietPeriod| health.history.recovery_deadline(period) <= from;
     if !operation.call.is_membership_change()
         || health.quiet_period(operation.member, from).is_some_and(is_due)
     {
@@ -336,9 +332,9 @@ fn stream_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 /// A watch has waited no longer than etcd may take to pick it among those that are open.
 fn watcher_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, .. } = *unmet;
-    let watches = health.history.operations.iter().filter(|it| matches!(it.call, Call::Watch(_)));
-    let open = watches
-        .filter(|it| it.member == operation.member && it.invoked <= until && from <= it.completed);
+    let watches =
+        health.history.sent_to(operation.member).filter(|it| matches!(it.call, Call::Watch(_)));
+    let open = watches.filter(|it| it.invoked <= until && from <= it.completed);
     let batches = open.count().div_ceil(health.history.settings.watchers_per_sync.max(1) as usize);
     (batches > 1 && until.since(from) <= UNSYNCED_WAIT * batches as u32)
         .then_some(WatcherLimit.since(from))

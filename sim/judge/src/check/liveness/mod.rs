@@ -46,7 +46,7 @@ pub(super) struct Unmet<'a> {
 impl Unmet<'_> {
     pub fn describe(&self, history: &History) -> String {
         let member = describe::member(history, self.operation.member);
-        format!("{} on {member} {}", describe::operation(self.operation), self.fact)
+        format!("{} on {member} {}", self.operation, self.fact)
     }
 }
 

@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Alarm, AlarmEntry, Blob, Body, Call, History, Internals, MemberIndex, Operation, Outcome,
-    PerMember, Put, Time,
+    Alarm, AlarmEntry, Blob, Body, Call, History, Internals, MemberIndex, Operation, PerMember,
+    Put, Time,
 };
 use detsim_spec::deadlines::row_bytes;
 use detsim_spec::model::Span;
-use detsim_spec::outcomes::{Completion, completion, had_no_effect, is_no_space_error};
+use detsim_spec::outcomes::{had_no_effect, is_no_space_error};
 use detsim_spec::requests::{deletions, puts};
 
 /// What etcd's quota charges for a put beyond its key and value (`kvOverhead`), in bytes.
@@ -32,7 +32,7 @@ impl SpaceEstimate {
         let left = left.map(|(since, revision)| {
             let replaced = replaced(history, revision);
             let is_gone = |put: &Operation, key: &Blob| {
-                matches!(completion(put), Completion::Answered(_)) && put.completed <= replaced[key]
+                put.reply().is_some() && put.completed <= replaced[key]
             };
             (since, bytes(history, is_gone))
         });
@@ -101,9 +101,7 @@ fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 
     let mut bytes: u64 = 0;
     for operation in &history.operations {
         let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);
-        if is_refused
-            || !matches!(completion(operation), Completion::Answered(_) | Completion::Unknown)
-        {
+        if is_refused || had_no_effect(operation) {
             continue;
         }
         for put in puts(&operation.call) {
@@ -126,10 +124,8 @@ fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
         }
     }
     for operation in answered(history) {
-        let is_by_then = matches!(completion(operation), Completion::Answered(reply)
-            if reply.header.revision <= revision);
         let spans = match &operation.call {
-            _ if !is_by_then => continue,
+            _ if operation.revision() > Some(revision) => continue,
             Call::Put(put) => vec![Span::One(&put.key)],
             Call::DeleteRange(_) => deletions(&operation.call).collect(),
             _ => continue,
@@ -144,7 +140,7 @@ fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
 }
 
 fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
-    history.operations.iter().filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))))
+    history.operations.iter().filter(|it| it.reply().is_some())
 }
 
 /// When the space freed by the last compaction counts as reclaimed, and that compaction's revision.
@@ -172,9 +168,8 @@ fn made(history: &History, internals: &Internals) -> Option<(Time, i64)> {
 fn disarmed(history: &History, after: Time) -> Option<Time> {
     let mut active: Option<Vec<AlarmEntry>> = None;
     for operation in answered(history).filter(|it| it.invoked >= after) {
-        match (&operation.call, &operation.outcome, &mut active) {
-            (Call::AlarmList, Some(Outcome::Ok(reply)), None) => {
-                let Body::Alarms(alarms) = &reply.body else { continue };
+        match (&operation.call, operation.body(), &mut active) {
+            (Call::AlarmList, Some(Body::Alarms(alarms)), None) => {
                 let full = alarms.iter().filter(|it| it.alarm == Alarm::NoSpace);
                 active = Some(full.cloned().collect());
             }

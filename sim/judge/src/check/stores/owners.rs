@@ -128,7 +128,7 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
         links.push(peers.chain(adders.map(|it| it.member)).chain([process.member]).collect());
     }
     for restored in &history.restored {
-        let source = history.operations[restored.saved.0 as usize].member;
+        let source = history.operation(restored.saved).member;
         // A host that has run before stays in its own group until the restore.
         let new = restored
             .entered

@@ -45,7 +45,7 @@ pub(in crate::check) fn origin(
     owners: &Owners<'_>,
 ) -> Option<(usize, u64)> {
     let saved = history.operations.get(restored.saved.0 as usize)?;
-    let Body::Snapshot { index, .. } = saved.reply()?.body else { return None };
+    let &Body::Snapshot { index, .. } = saved.body()? else { return None };
     Some((owners.operation(saved), index))
 }
 
@@ -115,13 +115,13 @@ fn inherit(
     let mut whole = History::clone(&store.calls.history);
     let writes = held.iter().filter_map(|entry| entry.op);
     // Who made a write follows from the logins before it, which no entry names.
-    let last = writes.clone().map(|op| history.operations[op.0 as usize].invoked).max();
+    let last = writes.clone().map(|op| history.operation(op).invoked).max();
     let is_login = |operation: &&Operation| {
         matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
     };
     let logins = parent.effects().history.operations.iter().filter(is_login).map(|it| it.id);
     for op in writes.chain(logins) {
-        let mut operation = history.operations[op.0 as usize].clone();
+        let mut operation = history.operation(op).clone();
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = cluster;
         }
@@ -141,7 +141,7 @@ fn inherit(
 /// Only the calls of the lock and election services explain what members wrote for them, and a WAL
 /// does not tell which of those calls a snapshot holds. So each earlier one may have taken effect.
 fn add_service_calls(whole: &mut History, source: &History, restored: &Restored) {
-    let saved = &source.operations[restored.saved.0 as usize];
+    let saved = source.operation(restored.saved);
     let earlier = source.operations.iter().filter(|it| !saved.precedes(it));
     for operation in earlier.filter(|it| requested(it).is_some()) {
         let outcome = Some(Outcome::Unknown(ELSEWHERE.to_owned()));
@@ -150,7 +150,7 @@ fn add_service_calls(whole: &mut History, source: &History, restored: &Restored)
 }
 
 fn snapshot_bytes(history: &History, restored: &Restored) -> u64 {
-    match history.operations[restored.saved.0 as usize].body() {
+    match history.operation(restored.saved).body() {
         Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
         _ => 0,
     }
@@ -166,7 +166,7 @@ fn from_content<'a>(
 ) -> View<'a> {
     let mut whole =
         History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
-    let save = &history.operations[restored.saved.0 as usize];
+    let save = history.operation(restored.saved);
     let cluster_id = store.calls.history.operations.iter().find_map(identity).unwrap_or(0);
     let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {

@@ -43,8 +43,7 @@ impl<'a> Served<'a> {
         let began = history.facts().processes.starts(host).next().unwrap_or_default();
         let (cluster, replaced) = is_proxy.then(|| cluster_since(history, began)).unzip();
         let replaced = replaced.unwrap_or(Time::NEVER);
-        let is_late =
-            |op: OpId, at| replaced <= at && calls.operations[op.0 as usize].member == host;
+        let is_late = |op: OpId, at| replaced <= at && calls.operation(op).member == host;
         let has_later_answers = own
             .any(|call| call.reply().is_some() && is_late(call.id, call.completed))
             || calls.watched.iter().any(|response| is_late(response.op, response.at));

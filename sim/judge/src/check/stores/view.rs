@@ -56,7 +56,7 @@ impl<'a> View<'a> {
                 blank(operation);
             }
         }
-        own.watched.retain(|it| owners.operation(&all.operations[it.op.0 as usize]) == number);
+        own.watched.retain(|it| owners.operation(all.operation(it.op)) == number);
         own.survivors.retain(|member| is_member(*member, all.ended));
         if own.survivors.is_empty() && !all.survivors.is_empty() {
             own.healed = None;

@@ -241,7 +241,7 @@ impl Matching<'_> {
         let may_own = |operation: &&Operation| {
             operation.invoked <= entry.at
                 && is_same_request(call, &operation.call)
-                && (is_of_clients || matches!(completion(operation), Completion::Answered(_)))
+                && (is_of_clients || operation.reply().is_some())
         };
         let free = self.free.entry(bucket(call)).or_default();
         entry.op = free.iter().rposition(may_own).map(|at| free.remove(at).id);

@@ -9,7 +9,6 @@ use detsim_record::{
     OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply, SortOrder, SortTarget,
     Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
 };
-use detsim_spec::outcomes::{Completion, completion};
 use detsim_spec::requests::puts;
 
 /// Adds the members' requests after a history's own operations, and gives them their log entries.
@@ -130,10 +129,7 @@ fn requests(
     origin: &Operation,
     requested: &ConcurrencyCall,
 ) -> Vec<(Call, Option<Reply>)> {
-    let reply = match completion(origin) {
-        Completion::Answered(reply) => Some(reply),
-        _ => None,
-    };
+    let reply = origin.reply();
     let with = |body: Body| reply.map(|reply| Reply { header: reply.header, body });
     let has_put = || {
         let revision = reply?.header.revision;

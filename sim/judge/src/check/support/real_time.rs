@@ -15,7 +15,7 @@ impl<'a> HighestRevisions<'a> {
     /// Those of all answers in a history.
     pub fn of_all(history: &'a History) -> Self {
         let all = history.operations.iter();
-        Self::of(all.filter_map(|it| Some((it.reply()?.header.revision, it))).collect())
+        Self::of(all.filter_map(|it| Some((it.revision()?, it))).collect())
     }
 
     /// The newest revision that a client had been told of by a time.

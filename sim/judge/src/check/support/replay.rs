@@ -72,23 +72,20 @@ impl<'a> Replay<'a> {
         if enables_auth(self.history, entry) {
             self.expired_since_auth = Some(BTreeSet::new());
         }
+        let completion = operation.map(completion);
+        let has_failed = completion == Some(Completion::Failed);
         let mark = model.mark();
         let result = model.apply_command(&entry.command)?;
         let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
             (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
-            _ => {
-                matches!(operation.map(completion), Some(Completion::Failed | Completion::Unknown))
-            }
+            _ => has_failed || completion == Some(Completion::Unknown),
         };
-        let is_refused = may_be_refused
-            && model.revision() != mark.revision()
-            && self.recorded_revision(entry) == Some(mark.revision());
-        let is_quietly_failed = operation.map(completion) == Some(Completion::Failed)
-            && model.revision() == mark.revision()
-            && self.recorded_revision(entry) == Some(mark.revision());
-        let is_denied =
-            self.internals.is_inferred && operation.map(completion) == Some(Completion::Failed);
-        if is_refused || is_quietly_failed || is_denied {
+        let is_unchanged_in_members = || self.recorded_revision(entry) == Some(mark.revision);
+        // An entry that makes no revision in the model counts as refused only if its operation
+        // failed.
+        let is_suspect =
+            if model.revision() == mark.revision { has_failed } else { may_be_refused };
+        if is_suspect && is_unchanged_in_members() || self.internals.is_inferred && has_failed {
             model.undo(mark);
             self.refused_expiries.extend(operation.is_none().then_some(entry.index));
             return None;
@@ -140,6 +137,15 @@ pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bo
 /// The revision after each entry, as reported by the first member to apply it.
 fn revisions(internals: &Internals) -> BTreeMap<(u64, u64), i64> {
     internals.applied.iter().rev().map(|it| ((it.cluster, it.index), it.revision)).collect()
+}
+
+/// The committed entries of each cluster in order, by cluster ID.
+pub(in crate::check) fn logs_by_cluster(internals: &Internals) -> BTreeMap<u64, Vec<&Committed>> {
+    let mut logs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for entry in &internals.committed {
+        logs.entry(entry.cluster).or_default().push(entry);
+    }
+    logs
 }
 
 /// The compactions that may have happened: from when on, and at which revision. Only the log shows

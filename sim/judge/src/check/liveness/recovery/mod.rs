@@ -106,12 +106,7 @@ impl Recovery<'_> {
         let Some(internals) = internals else { return };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.leadership(&internals.raft, report);
-        let applied_by = |member, at| {
-            applied(internals, member)
-                .take_while(|(since, _)| *since <= at)
-                .last()
-                .map(|(_, index)| index)
-        };
+        let applied_by = |member, at| last_applied(internals, member, at).map(|(_, index)| index);
         let survivors = || self.period.survivors.iter().copied();
         let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
         for member in survivors() {
@@ -185,8 +180,6 @@ impl Recovery<'_> {
     /// server tells its index only while it writes, so one that lags must have said so since then.
     fn lag(&self, internals: &Internals, report: &mut Report) {
         let QuietPeriod { until, survivors, .. } = self.period;
-        let last_by =
-            |member, at| applied(internals, member).take_while(|(since, _)| *since <= at).last();
         let clusters =
             internals.raft.iter().filter(|it| self.has_happened(it.at)).map(|state| state.cluster);
         if BTreeSet::from_iter(clusters).len() > 1 {
@@ -195,13 +188,13 @@ impl Recovery<'_> {
         let furthest = |at: Time| {
             survivors
                 .iter()
-                .filter_map(|it| last_by(*it, at.before(self.within())))
+                .filter_map(|it| last_applied(internals, *it, at.before(self.within())))
                 .map(|(_, index)| index)
                 .max()
         };
         for &member in survivors {
             let name = describe::member(self.history, member);
-            let (told, reached) = last_by(member, *until).unwrap_or_default();
+            let (told, reached) = last_applied(internals, member, *until).unwrap_or_default();
             let due = furthest(*until).unwrap_or(0);
             if reached < due
                 && internals.is_inferred
@@ -224,14 +217,9 @@ impl Recovery<'_> {
 }
 
 /// When a member was seen to have applied which index, in order.
-fn applied(internals: &Internals, member: MemberIndex) -> impl Iterator<Item = (Time, u64)> {
-    let exact =
-        internals.applied.iter().filter(move |it| it.member == member).map(|it| (it.at, it.index));
-    exact.chain(
-        internals
-            .statuses
-            .iter()
-            .filter(move |it| it.member == member)
-            .map(|it| (it.at, it.applied)),
-    )
+fn last_applied(internals: &Internals, member: MemberIndex, by: Time) -> Option<(Time, u64)> {
+    let exact = internals.applied.iter().map(|it| (it.member, it.at, it.index));
+    let reported = internals.statuses.iter().map(|it| (it.member, it.at, it.applied));
+    let own = exact.chain(reported).filter(|(host, ..)| *host == member);
+    own.map(|(_, at, index)| (at, index)).take_while(|(at, _)| *at <= by).last()
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use detsim_record::words::counted;
 use detsim_record::{Call, CheckReport, External, Operation, Rule, Unknown};
-use detsim_spec::describe;
 use detsim_spec::errors::{Meaning, error_of, is_auth_error, meaning, waits};
 use detsim_spec::model::Refusal;
 
@@ -58,9 +57,8 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a
     let from =
         if has_worked { invoked.max(completed.before(health.bounds.round())) } else { invoked };
     let fact = format!("failed with {text:?}");
-    let rule = Rule::NotServing;
     Some(Unmet {
-        rule,
+        rule: Rule::NotServing,
         operation,
         needs,
         from,
@@ -78,16 +76,13 @@ pub(in crate::check) fn report_external(external: &External, health: &Health<'_>
     let cancelled =
         health.history.watched.iter().filter(|it| is_auth_error(&it.message.cancel_reason));
     let cancelled = cancelled.map(|response| {
-        (
-            &health.history.operations[response.op.0 as usize],
-            response.message.cancel_reason.as_str(),
-        )
+        (health.history.operation(response.op), response.message.cancel_reason.as_str())
     });
     let errors = Vec::from_iter(
         errors.chain(cancelled).filter(|(_, text)| Refusal::from_text(text).is_none()),
     );
     if let Some((first, text)) = errors.first() {
-        let (count, first) = (counted(errors.len(), "requests"), describe::operation(first));
+        let (count, first) = (counted(errors.len(), "requests"), first);
         report.remark(format!("{count} failed for no known reason; {first} got {text:?}"));
     }
     for kind in &external.unanswered {

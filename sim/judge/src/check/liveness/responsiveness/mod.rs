@@ -78,23 +78,21 @@ pub(in crate::check) fn check(
 fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
     for operation in &history.operations {
         let call = &operation.call;
-        let (rule, is_justified, what) = match &operation.outcome {
-            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => (
-                Rule::FalseRefusal,
-                takes_space(call),
-                "for lack of space, though it needs no space",
-            ),
-            Some(Outcome::Fail(text)) if text == TOO_LARGE => {
-                let is_large = health.bounds.may_be_too_large(call);
-                (Rule::FalseRefusal, is_large, "as too large, though it is below the size limit")
+        let (is_justified, what) = match &operation.outcome {
+            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
+                (takes_space(call), "for lack of space, though it needs no space")
             }
+            Some(Outcome::Fail(text)) if text == TOO_LARGE => (
+                health.bounds.may_be_too_large(call),
+                "as too large, though it is below the size limit",
+            ),
             _ => continue,
         };
-        report.count(&[rule], 1);
+        report.count(&[Rule::FalseRefusal], 1);
         if !is_justified {
             let member = describe::member(history, operation.member);
             let fact = format!("on {member} is refused {what}");
-            report.blame(rule, operation, fact);
+            report.blame(Rule::FalseRefusal, operation, fact);
         }
     }
 }

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Rule,
+    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Rule,
 };
-use detsim_spec::describe;
 
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::{self, Unmet};
@@ -21,7 +20,7 @@ fn position(observation: &Observation) -> Position {
 }
 
 fn observed(operation: &Operation) -> Option<(&Operation, &Blob, &[Observation])> {
-    let Body::Observed(all) = &operation.reply()?.body else { return None };
+    let Body::Observed(all) = operation.body()? else { return None };
     Some((operation, requested(operation)?.name(), all))
 }
 
@@ -37,7 +36,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     for operation in &history.operations {
         if let Some(ConcurrencyCall::Proclaim { contender, create_revision, .. }) =
             requested(operation)
-            && let Some(Outcome::Ok(reply)) = &operation.outcome
+            && let Some(reply) = operation.reply()
         {
             let all = proclaimed.entry((operation.member, &contender.name)).or_default();
             all.push((operation, (*create_revision, reply.header.revision)));
@@ -55,10 +54,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 report.count(&[Rule::Unobserved], 1);
                 continue;
             }
-            let fact = format!(
-                "has not been notified of {}, which the same member has acknowledged",
-                describe::operation(by)
-            );
+            let fact =
+                format!("has not been notified of {}, which the same member has acknowledged", by);
             let unmet = Unmet {
                 rule: Rule::Unobserved,
                 operation,

@@ -240,8 +240,10 @@ fn has_fixed_members(history: &History, changes: &[&Operation]) -> bool {
 /// The member IDs of all servers, if each has answered.
 fn identities(history: &History) -> Option<BTreeSet<u64>> {
     let identity = |process: &ServerProcess| {
-        let own = history.operations.iter().filter(|it| it.member == process.member);
-        own.filter_map(|it| Some(it.reply()?.header.member_id)).find(|id| *id != 0)
+        history
+            .sent_to(process.member)
+            .filter_map(|it| Some(it.reply()?.header.member_id))
+            .find(|id| *id != 0)
     };
     history.processes.iter().map(identity).collect()
 }

@@ -13,7 +13,6 @@ mod owners;
 mod waits;
 
 use detsim_record::{CheckReport, Operation, Rule};
-use detsim_spec::describe;
 use detsim_spec::errors::{applies, bare, error_of};
 
 pub(in crate::check) use self::known::Known;
@@ -41,8 +40,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
     let mut judge = |rule, operation: &Operation, fit: Fit| {
         report.count(&[rule], 1);
         if let Err(why) = fit {
-            let text = format!("{}: {why}", describe::operation(operation));
-            report.find(rule, Evidence::of(&[operation]), text);
+            report.find(rule, Evidence::of(&[operation]), format!("{operation}: {why}"));
         }
     };
     let mut waits = Waits::new(known);
@@ -77,7 +75,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
         .iter()
         .filter(|it| it.message.created || !it.message.cancel_reason.is_empty())
     {
-        let watch = &history.operations[watched.op.0 as usize];
+        let watch = history.operation(watched.op);
         let so_far = Operation { completed: watched.at, outcome: None, ..watch.clone() };
         match bare(&watched.message.cancel_reason) {
             "" => judge(

@@ -14,7 +14,6 @@ use crate::check::Report;
 use crate::check::report::Evidence;
 use crate::check::support::concurrency::{Entrants, requested};
 use crate::check::support::real_time::HighestRevisions;
-use detsim_spec::describe;
 use detsim_spec::requests::{Step, Taken, taken};
 
 /// For each lock or election and token: the last revision at which it was shown, and by whom.
@@ -41,8 +40,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 let text = format!(
                     "the answer to {} implies that the contender of revision {token} was gone by \
                      revision {revision}, but {} shows it at revision {shown}",
-                    describe::operation(operation),
-                    describe::operation(by)
+                    operation, by
                 );
                 report.find(Rule::WrongOwner, Evidence::of(&[by, operation]), text);
             }
@@ -64,10 +62,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                         && next.call.is_linearizable()
                         && next.reply().is_some()
                 });
-                require_gone(
-                    0..=own - 1,
-                    later.and_then(Operation::reply).map_or(i64::MAX, |it| it.header.revision),
-                );
+                require_gone(0..=own - 1, later.and_then(Operation::revision).unwrap_or(i64::MAX));
             }
             // The answer lacks the token, but that of a new key exceeds all earlier revisions.
             (_, Body::Acquired { key, .. }) if entrants.is_first(operation, key) => {
@@ -106,14 +101,9 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
             }
         }
         if let Body::Observed(observed) = &reply.body {
-            observed.iter().for_each(|observation| {
-                note(
-                    &observation.kv.key,
-                    observation.kv.create_revision,
-                    observation.kv.mod_revision,
-                    operation,
-                )
-            });
+            for kv in observed.iter().map(|it| &it.kv) {
+                note(&kv.key, kv.create_revision, kv.mod_revision, operation);
+            }
         }
     }
     all

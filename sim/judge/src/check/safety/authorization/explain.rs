@@ -28,7 +28,7 @@ impl Case<'_> {
             Call::Authenticate { user, .. } => user,
             _ => self.caller.unwrap_or("an unauthenticated client"),
         };
-        let text = format!("{}: {caller} {what}", describe::operation(self.operation));
+        let text = format!("{}: {caller} {what}", self.operation);
         let operations = change.into_iter().chain([self.operation]).map(|it| it.id).collect();
         let evidence =
             Evidence { operations, members: vec![self.operation.member], at: self.ended };
@@ -56,9 +56,8 @@ impl<'a> Authorization<'a> {
         let earlier = self.phases_in(Time::ZERO, case.from);
         let last = earlier.iter().rposition(|phase| phase.states.iter().any(|it| holds(&it.users)));
         let change = last.and_then(|last| self.phases.get(last + 1)?.after);
-        let change = change.map(|op| &self.history.operations[op.0 as usize]);
-        let mut why =
-            change.map_or(String::new(), |it| format!(", since {}", describe::operation(it)));
+        let change = change.map(|op| self.history.operation(op));
+        let mut why = change.map_or(String::new(), |it| format!(", since {}", it));
         let others: Vec<String> = self.contradicting(case);
         if !others.is_empty() {
             why += &format!(
@@ -84,6 +83,6 @@ impl<'a> Authorization<'a> {
                 && self.callers(other, other.completed) == [case.caller]
         });
         let members: BTreeSet<_> = near.map(|it| it.member).collect();
-        members.into_iter().map(|it| describe::member(self.history, it).to_string()).collect()
+        members.into_iter().map(|it| describe::member(self.history, it)).collect()
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation,
-    Outcome, Restored, Rule, Time, Txn, TxnOp, Unknown, Waiver, Watched,
+    Outcome, Restored, Rule, Time, Unknown, Waiver, Watched,
 };
 
 use self::explain::Case;
@@ -26,10 +26,10 @@ use self::replies::Claim;
 use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use detsim_spec::describe;
 use detsim_spec::errors::{NO_USER, bare};
 use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
 use detsim_spec::outcomes::{DENIED, OLD};
+use detsim_spec::requests::leases_of;
 
 /// The start key of a watch whose key is empty.
 static FIRST: Blob = Blob::short(b"\0");
@@ -60,7 +60,7 @@ pub(in crate::check) fn check(
     let authorization = Authorization::of(history, internals, health);
     history.own_operations().for_each(|operation| authorization.judge(operation, &mut report));
     for watched in &history.watched {
-        let watch = &history.operations[watched.op.0 as usize];
+        let watch = history.operation(watched.op);
         if history.app_of(watch.client).is_none() {
             authorization.judge_cancellation(watch, watched, &mut report);
         }
@@ -151,7 +151,7 @@ impl<'a> Authorization<'a> {
 
     /// Records an operation's auth change or login, and how current it shows its member to be.
     fn note(&mut self, operation: &'a Operation) {
-        let is_answered = matches!(operation.outcome, Some(Outcome::Ok(_)));
+        let is_answered = operation.reply().is_some();
         match &operation.call {
             Call::Auth(change) if !change.is_read() => self.note_change(operation, change),
             Call::Authenticate { user, .. } if is_answered && operation.login.is_none() => {
@@ -341,8 +341,7 @@ impl<'a> Authorization<'a> {
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
         if report.is_owed(Rule::Denied, exemption) && !is_certain {
-            let what = describe::operation(operation);
-            let text = format!("{what}: it was canceled despite having permission");
+            let text = format!("{operation}: it was canceled despite having permission");
             report.find(Rule::Denied, Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
         }
     }
@@ -434,19 +433,8 @@ fn is_local(call: &Call) -> bool {
 
 /// Whether `needs` returns every permission that the call requires.
 fn is_known_in_full(call: &Call) -> bool {
-    fn has_lease(txn: &Txn) -> bool {
-        txn.success.iter().chain(&txn.failure).any(|op| match op {
-            TxnOp::Put(put) => put.lease != 0,
-            TxnOp::Txn(nested) => has_lease(nested),
-            TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
-        })
-    }
-    match call {
-        Call::Range(_) | Call::DeleteRange(_) => true,
-        Call::Put(put) => put.lease == 0,
-        Call::Txn(txn) => !has_lease(txn),
-        _ => false,
-    }
+    matches!(call, Call::Range(_) | Call::DeleteRange(_) | Call::Put(_) | Call::Txn(_))
+        && leases_of(call).is_empty()
 }
 
 /// The permissions that the caller needs, as far as the operation shows them.
@@ -458,9 +446,7 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
             needs.push(Need::Read(key, &watch.range_end));
         }
         Call::LeaseTimeToLive { .. } => {
-            if let Some(Outcome::Ok(reply)) = &operation.outcome
-                && let Body::LeaseTimeToLive { keys, .. } = &reply.body
-            {
+            if let Some(Body::LeaseTimeToLive { keys, .. }) = operation.body() {
                 needs.extend(keys.iter().map(|key| Need::Read(key, &NO_END)));
             }
         }

@@ -102,10 +102,7 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
     let mut times = BTreeMap::new();
     for (entry, by) in log.iter().zip(applied_by(history, internals)) {
         let Command::Client(call @ Call::Auth(_)) = &entry.command else { continue };
-        if entry
-            .op
-            .is_none_or(|op| completion(&history.operations[op.0 as usize]) == Completion::Unknown)
-        {
+        if entry.op.is_none_or(|op| completion(history.operation(op)) == Completion::Unknown) {
             // The entry was matched by its content, so it may be that of any equal request.
             let equal =
                 open.iter().filter(|it| it.invoked <= entry.at && is_same_request(call, &it.call));
@@ -131,7 +128,7 @@ fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> 
 }
 
 fn is_acknowledged(operation: &Operation) -> bool {
-    matches!(operation.outcome, Some(Outcome::Ok(_)))
+    operation.reply().is_some()
 }
 
 /// The states that any of the pending changes lead to, in any order. `None` if there are too many.

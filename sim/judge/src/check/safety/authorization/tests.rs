@@ -1,6 +1,8 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_record::{FaultEvent, OpId, Permission, Put, Right, Sequence, Watch, WatchMessage};
+use detsim_record::{
+    FaultEvent, OpId, Permission, Put, Right, Sequence, Txn, TxnOp, Watch, WatchMessage,
+};
 
 use super::*;
 use crate::check::tests::script::{Script, found_one, get, kv, put};

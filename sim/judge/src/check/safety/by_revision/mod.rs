@@ -107,7 +107,7 @@ pub(in crate::check) fn check(
 
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {
     let linearizable = operations.filter(|it| it.call.is_linearizable());
-    let revisions = linearizable.filter_map(|it| Some((it.reply()?.header.revision, it)));
+    let revisions = linearizable.filter_map(|it| Some((it.revision()?, it)));
     HighestRevisions::of(revisions.collect())
 }
 
@@ -151,9 +151,7 @@ impl Server<'_> {
             ..own.clone()
         };
         let is_cause = |write: &&Operation| {
-            write.call.is_mutation()
-                && write.invoked < at
-                && write.reply().is_some_and(|it| it.header.revision == revision)
+            write.call.is_mutation() && write.invoked < at && write.revision() == Some(revision)
         };
         let own =
             self.store.operations().filter(|it| it.id != call.id).find(is_cause).map(numbered);
@@ -174,11 +172,7 @@ impl Server<'_> {
             true => format!("{fact}. Its disk has lost what was not synced, as ext4 may"),
             false => fact,
         };
-        let text = format!(
-            "{} of {caller} to {}: {fact}",
-            describe::operation(&call),
-            members[call.member.0].0
-        );
+        let text = format!("{} of {caller} to {}: {fact}", call, members[call.member.0].0);
         let cited = Vec::from_iter(cause.iter().chain([&call]));
         let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
         report.find(if has_forgotten { Rule::LostWrite } else { rule }, evidence, text);

@@ -42,9 +42,7 @@ pub(super) fn timeline(
     let answered = store.operations().filter_map(|call| Some(claims(call, call.reply()?)));
     let mut claims = Vec::from_iter(answered.flatten());
     let responses = store.calls.watched.iter();
-    for response in
-        responses.filter(|it| store.calls.operations[it.op.0 as usize].member == store.host)
-    {
+    for response in responses.filter(|it| store.calls.operation(it.op).member == store.host) {
         claims.extend(response.message.events.iter().map(|event| Claim {
             kv: event.kv.clone(),
             is_delete: event.is_delete,

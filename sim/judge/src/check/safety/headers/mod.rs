@@ -65,9 +65,8 @@ fn status_codes(history: &History, report: &mut Report) {
         let is_refusal = miscoded.is_some() || Refusal::from_text(text).is_some();
         refusals += usize::from(is_refusal && !is_relayed);
         if let Some((due, code)) = miscoded.filter(|_| !is_relayed) {
-            let what = describe::operation(operation);
-            let text = format!("{what} is refused with the status code {code} instead of {due}");
-            report.find(Rule::StatusCode, Evidence::of(&[operation]), text);
+            let fact = format!("is refused with the status code {code} instead of {due}");
+            report.blame(Rule::StatusCode, operation, fact);
         }
     }
     report.checked(&[Rule::StatusCode], refusals, "status codes of refusals");
@@ -110,10 +109,10 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
             let text = format!(
                 "{} was answered by member {:x} of cluster {:x}, but {} by member {:x} of cluster \
                  {:x}; both were sent to {}",
-                describe::operation(first),
+                first,
                 before.member_id,
                 before.cluster_id,
-                describe::operation(operation),
+                operation,
                 header.member_id,
                 header.cluster_id,
                 describe::member(history, member)
@@ -130,8 +129,8 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
                 describe::member(history, owner),
                 describe::member(history, member),
                 header.member_id,
-                describe::operation(by),
-                describe::operation(operation)
+                by,
+                operation
             );
             report.find(Rule::SharedIdentity, Evidence::of(&[by, operation]), text);
         }
@@ -152,8 +151,8 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
             let text = format!(
                 "{} went back from {field} {from}, in its answer to {}, to {to}, in its answer to {}",
                 describe::member(history, later.member),
-                describe::operation(earlier),
-                describe::operation(later)
+                earlier,
+                later
             );
             report.find(rule, Evidence::of(&[earlier, later]), text);
         }

@@ -14,7 +14,7 @@ use crate::check::report::Report;
 fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
     let wait = history.waits.iter().rfind(|it| it.what == Awaited::Expiry)?;
     let mut during = history.operations.iter().rev().filter(|it| it.invoked >= wait.from);
-    during.find_map(|operation| match &operation.reply()?.body {
+    during.find_map(|operation| match operation.body()? {
         Body::LeaseLeases { ids } => Some((wait.from, operation, ids.iter().copied().collect())),
         _ => None,
     })

@@ -192,8 +192,8 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
 }
 
 fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
-    let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
-    match reply.body {
+    let Some(body) = operation.body() else { return };
+    match body {
         Body::LeaseTimeToLive { ttl_s: ..0, .. } => about.ends.push(End {
             operation,
             what: "says that the lease is gone",

@@ -13,7 +13,6 @@ use super::terms::Terms;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
-use detsim_spec::describe;
 
 pub(super) struct Logged<'a> {
     pub log: &'a Progress<'a>,
@@ -69,7 +68,7 @@ impl Logged<'_> {
                  so later",
                 entry.index,
                 life.id,
-                describe::operation(last),
+                last,
                 life.ttl.as_secs()
             );
             report.find(
@@ -101,7 +100,7 @@ impl Logged<'_> {
             left.as_secs(),
             life.id,
             entry.at.since(last.invoked).as_millis(),
-            describe::operation(last),
+            last,
             life.ttl.as_secs()
         );
         report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);

@@ -21,10 +21,9 @@ mod tests;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Outcome,
-    Rule, Time, Unknown, Waiver,
+    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Rule,
+    Time, Unknown, Waiver,
 };
-use detsim_spec::describe;
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{Completion, completion, is_one_cluster};
 use detsim_spec::requests::puts;
@@ -128,9 +127,8 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
             skews.find(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
         let exemption = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
         if report.is_owed(Rule::IdTaken, exemption) {
-            let grant_text = describe::operation(grant);
-            let text = format!("{grant_text} failed: the member chose a lease ID already in use");
-            return report.find(Rule::IdTaken, Evidence::of(&[grant]), text);
+            let fact = "failed because the member chose a lease ID that is already in use";
+            return report.blame(Rule::IdTaken, grant, fact.to_owned());
         }
     }
 }
@@ -187,14 +185,14 @@ fn early(
                 "lease {} was gone {} ms after {} was invoked, which gave it a TTL of {} s: {} {}",
                 life.id,
                 operation.completed.since(last.invoked).as_millis(),
-                describe::operation(last),
+                last,
                 life.ttl.as_secs(),
-                describe::operation(operation),
+                operation,
                 end.what
             );
             // A lease that is known and has expired still has its granted TTL.
-            let is_unknown = matches!(&operation.outcome, Some(Outcome::Ok(reply))
-                if matches!(reply.body, Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
+            let is_unknown =
+                matches!(operation.body(), Some(Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
             let is_unseen = is_unknown && may_lack_grant(operation);
             let rule = if is_unseen { Rule::GrantUnseen } else { Rule::ExpiredEarly };
             report.find(rule, Evidence::of(&[last, operation]), text);
@@ -231,8 +229,8 @@ fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> 
 /// Checks that an ended lease does not come back.
 fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
     let knows_all = |end: &&End<'_>| {
-        let before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
-        before.into_iter().all(|op| terms.is_known(op, end.operation))
+        let mut before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
+        before.all(|op| terms.is_known(op, end.operation))
     };
     let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
@@ -245,11 +243,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
         }
         let text = format!(
             "lease {} was gone: {} {}; later {} {}",
-            life.id,
-            describe::operation(end.operation),
-            end.what,
-            describe::operation(sign.operation),
-            sign.what
+            life.id, end.operation, end.what, sign.operation, sign.what
         );
         report.find(Rule::Resurrected, Evidence::of(&[end.operation, sign.operation]), text);
     }
@@ -264,7 +258,7 @@ fn check_replies(
 ) {
     for sign in &life.signs {
         let operation = sign.operation;
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
+        let Some(reply) = operation.reply() else { continue };
         let granted = life.ttl.as_secs() as i64;
         let (Body::LeaseKeepAlive { ttl_s: reported, .. }
         | Body::LeaseTimeToLive { granted_ttl_s: reported, .. }) = reply.body
@@ -282,19 +276,16 @@ fn check_replies(
         }
         report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);
         let wrong = match &reply.body {
-            Body::LeaseKeepAlive { .. } if !is_right => Some((
+            _ if !is_right => Some((
                 Rule::WrongTtl,
-                format!("it reports a TTL of {reported} s instead of {granted} s"),
-            )),
-            Body::LeaseTimeToLive { .. } if !is_right => Some((
-                Rule::WrongTtl,
-                format!("it reports a granted TTL of {reported} s instead of {granted} s"),
+                format!(
+                    "reports that the lease was granted for {reported} s instead of {granted} s"
+                ),
             )),
             Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
             _ => None,
         };
-        if let Some((rule, text)) = wrong {
-            let fact = format!("says {text}");
+        if let Some((rule, fact)) = wrong {
             report.blame(rule, operation, fact);
         }
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
@@ -333,7 +324,7 @@ fn remaining(
     (ttl_s < least.as_secs() as i64).then(|| {
         let text = format!(
             "it reports a remaining TTL of {ttl_s} s, but after {} at least {} ms must remain",
-            describe::operation(last),
+            last,
             least.as_millis()
         );
         (Rule::TtlTooShort, text)

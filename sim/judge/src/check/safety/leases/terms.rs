@@ -54,9 +54,6 @@ fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, (Time, 
 
 impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
-        let allows_stale = health.grant(Exemption::StaleLeader, Time::ZERO).is_some();
-        let (agreed, written) = Default::default();
-        let allows_deposed = health.grant(Exemption::DeposedRenewal, Time::ZERO).is_some();
         let elections = health.leaderships.iter().rev().map(|led| (led.term, led.from));
         let elected = health.internals.map(|_| elections.collect());
         let log = health.internals.iter().filter(|it| !it.is_inferred).flat_map(|it| &it.committed);
@@ -65,14 +62,14 @@ impl Terms {
         let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
         let restarts = health.internals.map(|seen| restarts(health, seen)).unwrap_or_default();
         let mut terms = Terms {
-            agreed,
-            written,
+            agreed: BTreeMap::new(),
+            written: BTreeMap::new(),
             elected,
             restarts,
             applied,
-            allows_deposed,
+            allows_deposed: health.grants(Exemption::DeposedRenewal),
             newest: 0,
-            allows_stale,
+            allows_stale: health.grants(Exemption::StaleLeader),
         };
         for operation in &history.operations {
             let term = term(operation);

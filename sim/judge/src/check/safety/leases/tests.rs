@@ -1,8 +1,8 @@
 //! Leases: a valid history, a violation of each rule, and mutated workload histories.
 
 use detsim_record::{
-    Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Put, RaftRole, RaftState,
-    Range, RangeReply, Ready, Time, Watch, WatchMessage,
+    Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Outcome, Put, RaftRole,
+    RaftState, Range, RangeReply, Ready, Time, Watch, WatchMessage,
 };
 
 use super::*;

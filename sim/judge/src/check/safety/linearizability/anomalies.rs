@@ -21,8 +21,7 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
     let first = found.iter().min_by_key(|violation| violation.evidence.at);
     if let Some(refused) = first.filter(|it| is_vague(it)).and_then(|it| suspect(history, it)) {
-        let clause =
-            format!(". The wrong answers began after {} was refused", describe::operation(refused));
+        let clause = format!(". The wrong answers began after {} was refused", refused);
         // A headline compares the first operation with the last, so those keep their places.
         for violation in
             found.iter_mut().filter(|it| is_vague(it) || it.evidence.operations.len() > 1)
@@ -93,10 +92,9 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
         else {
             continue;
         };
-        let revision = |operation: &Operation| operation.reply().map(|reply| reply.header.revision);
         let is_seen_later =
             last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
-        let is_lost = !has_log && revision(write) <= revision(read) && !is_seen_later;
+        let is_lost = !has_log && write.revision() <= read.revision() && !is_seen_later;
         let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
         let fact = format!("does not show what was written to {:?} by the earlier", put.key);
         found.push(between(rule, read, &fact, write));
@@ -121,7 +119,7 @@ fn unsourced(
         None => Some(Violation {
             rule: Rule::UnwrittenValue,
             evidence: Evidence::of(&[read]),
-            explanation: format!("{} {fact} that nobody has written", describe::operation(read)),
+            explanation: format!("{} {fact} that nobody has written", read),
         }),
         Some((failed, _)) => sources
             .all(|(write, _)| had_no_effect(write))
@@ -131,7 +129,6 @@ fn unsourced(
 
 /// A violation that is a `fact` about a wrong answer and its cause.
 fn between(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
-    let explanation =
-        format!("{} {fact} {}", describe::operation(wrong), describe::operation(cause));
+    let explanation = format!("{} {fact} {}", wrong, cause);
     Violation { rule, evidence: Evidence::of(&[cause, wrong]), explanation }
 }

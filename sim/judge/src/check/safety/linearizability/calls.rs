@@ -84,3 +84,14 @@ impl<T: Copy + Ord> Calls<T> {
         }
     }
 }
+
+/// Hashes two numbers to 128 bits. A search identifies a state by a sum of such hashes.
+pub fn mix(a: u64, b: u64) -> u128 {
+    const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+    let mut x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD);
+    for _ in 0..2 {
+        x = (x ^ (x >> 61)).wrapping_mul(SPREAD | 1);
+        x ^= x >> 67;
+    }
+    x
+}

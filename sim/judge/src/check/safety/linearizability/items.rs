@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use detsim_record::{Body, Call, History, Moment, Operation, Reply, Time, UNRECORDED, words};
 use detsim_spec::deadlines::ENDLESS_TTL_S;
-use detsim_spec::describe;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion, resolved};
 use detsim_spec::requests::{has_changes, puts, ranges};
@@ -36,7 +35,7 @@ impl Item<'_> {
     /// A description for findings.
     pub fn describe(&self) -> String {
         match self.operation {
-            Some(operation) => describe::operation(operation),
+            Some(operation) => operation.to_string(),
             None => format!("the expiry of a lease ({})", words::call(&self.call)),
         }
     }
@@ -138,9 +137,7 @@ impl Items<'_> {
 fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
     let mut kept = BTreeMap::new();
     for operation in &history.operations {
-        if let (&Call::LeaseKeepAlive { id }, Completion::Answered(_)) =
-            (&operation.call, completion(operation))
-        {
+        if let (&Call::LeaseKeepAlive { id }, Some(_)) = (&operation.call, operation.reply()) {
             let last: &mut Time = kept.entry(id).or_default();
             *last = operation.invoked.max(*last);
         }

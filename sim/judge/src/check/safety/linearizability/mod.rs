@@ -94,9 +94,9 @@ pub(in crate::check) fn check(
         violations = regressions::find(history, timeline.as_ref());
     }
     if timeline.is_none() || !violations.is_empty() {
-        anomalies::name(history, without_log.is_none(), violations)
-            .into_iter()
-            .for_each(|found| report.violation(found));
+        for found in anomalies::name(history, without_log.is_none(), violations) {
+            report.violation(found);
+        }
     }
     Outcome { report: report.finish(), timeline, without_log }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, Reply, UNRECORDED, Watch, WatchMessage,
+    Blob, Body, Call, History, KeyValue, OpId, Put, Reply, UNRECORDED, Watch, WatchMessage,
 };
 use detsim_spec::answers::is_consistent_with;
 use detsim_spec::model::{Change, Model, Span};
@@ -17,7 +17,8 @@ use detsim_spec::watches::delivered_up_to;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observed {
     seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
-    newest: i64,
+    /// The highest revision that any client saw.
+    pub newest: i64,
     /// The serializable reads, by the revision that they were answered at.
     local_reads: BTreeMap<i64, Vec<(Call, Reply)>>,
     /// For each revision, pairs of keys in the order in which a watch got their events.
@@ -69,7 +70,7 @@ impl Observed {
         let mut watches: BTreeMap<OpId, (&Watch, i64)> = BTreeMap::new();
         for operation in &history.operations {
             puts(&operation.call).for_each(|put| observed.requested(put));
-            if let Some(Outcome::Ok(reply)) = &operation.outcome {
+            if let Some(reply) = operation.reply() {
                 observed.newest = observed.newest.max(reply.header.revision);
                 observed.reply(&operation.call, reply);
                 if operation.call.is_serializable_read() {
@@ -119,11 +120,6 @@ impl Observed {
     /// Whether a serializable read names a revision to read at.
     pub fn reads_past(&self) -> bool {
         self.local_reads.values().flatten().flat_map(|it| ranges(&it.0)).any(|it| it.revision > 0)
-    }
-
-    /// The highest revision observed.
-    pub fn newest(&self) -> i64 {
-        self.newest
     }
 
     /// Whether a change was observed at this revision.

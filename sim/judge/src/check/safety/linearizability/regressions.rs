@@ -8,7 +8,6 @@ use super::Timeline;
 use super::items::met;
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::real_time::HighestRevisions;
-use detsim_spec::describe;
 
 /// One violation for each such operation. A local answer counts as an earlier operation only if
 /// `timeline` allows its revision, because otherwise that answer is the wrong one.
@@ -31,9 +30,9 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
         let explanation = format!(
             "{} returned revision {}, though {} had reached revision {revision} and returned {} \
              before the former was invoked",
-            describe::operation(later),
+            later,
             reply.header.revision,
-            describe::operation(earlier),
+            earlier,
             words::duration(later.invoked.0 - earlier.completed.0)
         );
         Some(Violation { rule, evidence: Evidence::of(&[earlier, later]), explanation })

@@ -21,7 +21,7 @@ use detsim_spec::model::{Checkpoint, Model};
 use detsim_spec::outcomes::Completion;
 use detsim_spec::requests::{puts, ranges};
 
-use super::calls::Calls;
+use super::calls::{Calls, mix};
 use super::items::{Item, Items, resource, touches};
 use super::observed::Observed;
 
@@ -236,7 +236,7 @@ impl<'a> Search<'a> {
     }
 
     fn is_done(&self) -> bool {
-        let expected = self.observed.map_or(i64::MIN, Observed::newest);
+        let expected = self.observed.map_or(i64::MIN, |observed| observed.newest);
         self.left == 0 && self.model.revision() >= expected
     }
 
@@ -330,7 +330,7 @@ impl<'a> Search<'a> {
             Effect::Contradicts
         } else if self.model.mark() == mark {
             Effect::Nothing
-        } else if self.model.revision() == mark.revision() {
+        } else if self.model.revision() == mark.revision {
             Effect::Quiet
         } else if self.observed.is_none_or(|observed| observed.agrees(&self.model)) {
             Effect::Revision
@@ -351,7 +351,7 @@ impl<'a> Search<'a> {
     ) -> Vec<usize> {
         let next_revision = self.model.revision() + 1;
         let limit = match self.left {
-            0 => self.observed.map_or(i64::MIN, Observed::newest),
+            0 => self.observed.map_or(i64::MIN, |observed| observed.newest),
             _ => self.due_revision(),
         };
         let is_missing = next_revision <= limit;
@@ -438,7 +438,7 @@ impl<'a> Search<'a> {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
         self.sums.0 = self.sums.0.wrapping_add(mix(item as u64, 0));
-        if self.model.revision() > mark.revision() {
+        if self.model.revision() > mark.revision {
             self.sums.1 = self.sums.1.wrapping_add(self.hash_of_changes());
         }
         if item < self.items.required.len() {
@@ -542,15 +542,4 @@ enum Effect {
     Quiet,
     /// Creates a revision.
     Revision,
-}
-
-/// Hashes two numbers to 128 bits.
-fn mix(a: u64, b: u64) -> u128 {
-    const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-    let mut x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD);
-    for _ in 0..2 {
-        x = (x ^ (x >> 61)).wrapping_mul(SPREAD | 1);
-        x ^= x >> 67;
-    }
-    x
 }

@@ -13,7 +13,6 @@ use detsim_record::{
     Call, Command, Committed, History, Internals, Moment, OpId, Operation, Rule, words,
 };
 use detsim_spec::answers::Disagreement;
-use detsim_spec::describe;
 use detsim_spec::errors::error_of;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
@@ -121,8 +120,7 @@ impl<'a> Pass<'a> {
     fn new(history: &'a History, entries: &'a [Committed], replay: Replay<'a>) -> Pass<'a> {
         let mut latest = vec![Moment::NEVER; entries.len() + 1];
         for (position, entry) in entries.iter().enumerate().rev() {
-            let returned =
-                entry.op.map_or(Moment::NEVER, |op| returned(&history.operations[op.0 as usize]));
+            let returned = entry.op.map_or(Moment::NEVER, |op| returned(history.operation(op)));
             latest[position] = latest[position + 1].min(returned);
         }
         Pass {
@@ -144,10 +142,6 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn operation(&self, op: OpId) -> &'a Operation {
-        &self.history.operations[op.0 as usize]
-    }
-
     fn violate(&mut self, rule: Rule, operations: &[&Operation], explanation: String) {
         self.violations.push(Violation { rule, evidence: Evidence::of(operations), explanation });
     }
@@ -156,21 +150,19 @@ impl<'a> Pass<'a> {
     fn link(&mut self) {
         for (position, entry) in self.entries.iter().enumerate() {
             let Some(op) = entry.op else { continue };
-            let operation = self.operation(op);
+            let operation = self.history.operation(op);
             if let Some(first) = self.entry_of[op.0 as usize].replace(position) {
                 let first = self.entries[first].index;
                 let text = format!(
                     "{} is in the log twice, as entries {first} and {}",
-                    describe::operation(operation),
-                    entry.index
+                    operation, entry.index
                 );
                 self.violate(Rule::DoubleWrite, &[operation], text);
             }
             if operation.invoked > entry.at {
                 let text = format!(
                     "{} was applied as entry {} before it was invoked",
-                    describe::operation(operation),
-                    entry.index
+                    operation, entry.index
                 );
                 self.violate(Rule::RealTimeOrder, &[operation], text);
             }
@@ -178,7 +170,7 @@ impl<'a> Pass<'a> {
         for operation in &self.history.operations {
             if self.entry_of[operation.id.0 as usize].is_none()
                 && operation.call.is_mutation()
-                && matches!(completion(operation), Completion::Answered(_))
+                && operation.reply().is_some()
             {
                 // Entries that are matched by content may have gone to an equal request.
                 let may_be_own = |entry: &Committed| {
@@ -191,8 +183,7 @@ impl<'a> Pass<'a> {
                     }
                     false => (Rule::LostWrite, "was acknowledged but is not in the log"),
                 };
-                let text = format!("{} {fact}", describe::operation(operation));
-                self.violate(rule, &[operation], text);
+                self.violate(rule, &[operation], format!("{operation} {fact}"));
             }
         }
     }
@@ -248,7 +239,7 @@ impl<'a> Pass<'a> {
             self.close_revision(position);
         }
         if let Some(op) = entry.op {
-            let operation = self.operation(op);
+            let operation = self.history.operation(op);
             self.earliest = self.earliest.max(operation.invocation());
             self.push(operation, position, true);
             self.outcome_fits(operation, entry, result);
@@ -272,13 +263,10 @@ impl<'a> Pass<'a> {
         result: Option<Result<detsim_spec::model::Answer, Refusal>>,
     ) {
         let Some(result) = result else {
-            if matches!(completion(operation), Completion::Answered(_))
-                && operation.call.is_mutation()
-            {
+            if operation.reply().is_some() && operation.call.is_mutation() {
                 let text = format!(
                     "{} was acknowledged, but its log entry {} had no effect",
-                    describe::operation(operation),
-                    entry.index
+                    operation, entry.index
                 );
                 self.violate(Rule::LostWrite, &[operation], text);
             }
@@ -288,7 +276,7 @@ impl<'a> Pass<'a> {
         if !is_same_request(call, &operation.call) {
             let text = format!(
                 "{} differs from its log entry {}, which holds {}",
-                describe::operation(operation),
+                operation,
                 entry.index,
                 words::call(call)
             );
@@ -296,12 +284,7 @@ impl<'a> Pass<'a> {
         }
         if let Some(found) = self.timeline.model.disagreement(call, &result, completion(operation))
         {
-            let text = format!(
-                "{} is log entry {}: {}",
-                describe::operation(operation),
-                entry.index,
-                found.text
-            );
+            let text = format!("{} is log entry {}: {}", operation, entry.index, found.text);
             self.violate(found.rule, &[operation], text);
         }
     }
@@ -416,7 +399,7 @@ impl<'a> Pass<'a> {
         for unlogged in std::mem::take(&mut self.reads) {
             let text = format!(
                 "{} was answered at revision {}, but the log reaches only {newest}",
-                describe::operation(unlogged),
+                unlogged,
                 revision_of(unlogged)
             );
             self.violate(Rule::WrongRevision, &[unlogged], text);
@@ -446,33 +429,31 @@ impl<'a> Pass<'a> {
 
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
     fn out_of_time(&mut self, first: Placed, second: Placed) {
-        let (early, late) = (self.operation(first.op), self.operation(second.op));
+        let (early, late) = (self.history.operation(first.op), self.history.operation(second.op));
         let is_read = |operation: &Operation| {
             self.entry_of[operation.id.0 as usize].is_none()
                 && operation.call.is_linearizable_read()
         };
         let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
-        let late_text = describe::operation(late);
-        let early_text = describe::operation(early);
         let (rule, text) = match (is_read(early), is_read(late)) {
             (true, _) => (
                 Rule::StaleRead,
                 format!(
-                    "{early_text} does not see {late_text}, which had returned {gap} before the \
+                    "{early} does not see {late}, which had returned {gap} before the \
                      read was invoked"
                 ),
             ),
             (false, true) => (
                 Rule::RealTimeOrder,
                 format!(
-                    "{late_text} sees {early_text}, which was invoked {gap} after the read had \
+                    "{late} sees {early}, which was invoked {gap} after the read had \
                      returned"
                 ),
             ),
             (false, false) => (
                 Rule::RealTimeOrder,
                 format!(
-                    "{early_text} takes effect before {late_text}, which had returned {gap} before \
+                    "{early} takes effect before {late}, which had returned {gap} before \
                      the former was invoked"
                 ),
             ),
@@ -483,7 +464,7 @@ impl<'a> Pass<'a> {
 
 /// The revision in the reply to an operation; 0 for a refusal.
 fn revision_of(operation: &Operation) -> i64 {
-    operation.reply().map_or(0, |reply| reply.header.revision)
+    operation.revision().unwrap_or(0)
 }
 
 /// What is wrong with a refusal that no state explains.

@@ -20,7 +20,6 @@ use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::probes::Probe;
 use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::describe;
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";
@@ -34,7 +33,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     let is_simulated = internals.is_some_and(|it| !it.is_inferred);
     let processes = &history.facts().processes;
     for member in history.members.indices() {
-        let own = || history.operations.iter().filter(|it| it.member == member);
+        let own = || history.sent_to(member);
         if !own().any(|it| matches!(it.call, Call::Http { .. })) {
             continue;
         }
@@ -140,15 +139,14 @@ fn revision<'a>(
     let Some(shown) = metrics.sum(REVISION) else { return };
     report.count(&[Rule::WrongGauge], 1);
     let contradicts = |operation: &'a Operation| {
-        let told = operation.reply()?.header.revision;
+        let told = operation.revision()?;
         (operation.precedes(page) && told > shown || page.precedes(operation) && told < shown)
             .then_some((operation, told))
     };
     if let Some((operation, told)) = answered.find_map(contradicts) {
         let order = if told > shown { "before" } else { "after" };
-        let call = describe::operation(operation);
         let text = format!(
-            "{REVISION} is {shown}, but {call} {order} the scrape returned revision {told}"
+            "{REVISION} is {shown}, but {operation} {order} the scrape returned revision {told}"
         );
         report.find(Rule::WrongGauge, Evidence::of(&[page, operation]), text);
     }

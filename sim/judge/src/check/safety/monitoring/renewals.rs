@@ -6,7 +6,6 @@ use detsim_record::{Call, History, Operation, Rule, Time};
 use super::Scrape;
 use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
-use detsim_spec::describe;
 use detsim_spec::outcomes::is_client_timeout;
 
 pub(crate) const UNAVAILABLE: &str =
@@ -47,7 +46,7 @@ pub(super) fn check(
             "{UNAVAILABLE} is {counted}, but at most {} can have failed: {} was cancelled by its \
              client",
             failed.len(),
-            describe::operation(first)
+            first
         );
         report.find(Rule::CallsMiscounted, Evidence::of(&[first, page]), text);
     }

@@ -97,9 +97,9 @@ pub(super) struct Tallies<'a> {
 
 impl<'a> Tallies<'a> {
     pub fn of(history: &'a History, member: MemberIndex) -> Tallies<'a> {
-        let own = history.operations.iter().filter(|it| it.member == member);
+        let own = history.sent_to(member);
         let events = history.watched.iter().filter_map(|response| {
-            let watch = &history.operations[response.op.0 as usize];
+            let watch = history.operation(response.op);
             (watch.member == member).then_some((
                 watch.invoked,
                 response.at,

@@ -13,8 +13,8 @@ mod watches;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Body, Call, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Outcome,
-    Restored, Rule, ServerProcess, Time,
+    Body, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Restored, Rule,
+    ServerProcess, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
@@ -25,7 +25,7 @@ use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::{Owners, Store, origin};
-use crate::check::white_box::replicas::hashed_at;
+use crate::check::white_box::replicas::Hashed;
 
 /// Checks snapshots, and what clients carry from one cluster to the next.
 pub(in crate::check) fn check(
@@ -79,11 +79,9 @@ fn stale(
     report: &mut Report,
 ) {
     let generation = owners.operation(save);
-    let reported = history.operations.iter().filter(|operation| {
-        operation.member == save.member
-            && operation.precedes(save)
-            && owners.operation(operation) == generation
-    });
+    let reported = history
+        .sent_to(save.member)
+        .filter(|operation| operation.precedes(save) && owners.operation(operation) == generation);
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));
     if let Some((newest, earlier)) = newest.max_by_key(|(newest, _)| *newest)
         && newest > revision
@@ -91,9 +89,9 @@ fn stale(
         let text = format!(
             "the snapshot from {} has revision {revision}, although {} had reported revision \
              {newest} before, in its answer to {}",
-            describe::operation(save),
+            save,
             describe::member(history, save.member),
-            describe::operation(earlier)
+            earlier
         );
         report.find(Rule::StaleSnapshot, Evidence::of(&[earlier, save]), text);
     }
@@ -122,10 +120,8 @@ fn stale_file(
         return;
     };
     let newest = |process: &ServerProcess| {
-        let own = history
-            .operations
-            .iter()
-            .filter(|it| it.member == process.member && it.completed.after(TIMER_DELAY) < began);
+        let own =
+            history.sent_to(process.member).filter(|it| it.completed.after(TIMER_DELAY) < began);
         own.filter(|it| owners.operation(it) == owners.operation(save))
             .filter_map(reported_revision)
             .max()
@@ -142,17 +138,14 @@ fn stale_file(
         .flatten()
         .filter(|_| is_first)
     else {
-        return report.not_checked(format!(
-            "whether {} is stale: only its file was seen",
-            describe::operation(save)
-        ));
+        return report.not_checked(format!("whether {} is stale: only its file was seen", save));
     };
     report.count(&[Rule::StaleSnapshot], 1);
     if revision < least {
         let text = format!(
             "the snapshot from {} has revision {revision}, although every member had reported \
              revision {least} before any script began",
-            describe::operation(save)
+            save
         );
         report.find(Rule::StaleSnapshot, Evidence::of(&[save]), text);
     }
@@ -183,11 +176,11 @@ fn content(history: &History, restored: &Restored, source: &Timeline, report: &m
     if let Some(key) = keys
         .find(|key| !key.is_empty() && model.get_at(key, revision) != source.get_at(key, revision))
     {
-        let save = &history.operations[restored.saved.0 as usize];
+        let save = history.operation(restored.saved);
         let show = |kv: Option<_>| kv.map_or(format!("no key {key:?}"), describe::key_value);
         let text = format!(
             "the snapshot from {} has {} at revision {revision}, but its cluster had {}",
-            describe::operation(save),
+            save,
             show(model.get_at(key, revision)),
             show(source.get_at(key, revision))
         );
@@ -196,7 +189,7 @@ fn content(history: &History, restored: &Restored, source: &Timeline, report: &m
 }
 
 fn reported_revision(operation: &Operation) -> Option<i64> {
-    Some(operation.reply()?.header.revision).filter(|revision| *revision > 0)
+    operation.revision().filter(|revision| *revision > 0)
 }
 
 /// A snapshot's revision is the model's at the index that it claims.
@@ -207,15 +200,14 @@ fn held(
     (stores, timelines): (&[Store<'_>], &[Option<&Timeline>]),
     report: &mut Report,
 ) {
-    let save = &history.operations[op.0 as usize];
+    let save = history.operation(op);
     let Some(((source, index), (revision, _))) = from.zip(saved(save)) else { return };
     let log = timelines[source].filter(|_| stores[source].source_log(op).is_ok());
     let entries =
         log.and_then(|timeline| timeline.effects.get(..(stores[source].shift + index) as usize));
-    let what = describe::operation(save);
     let Some(logged) = entries.and_then(<[_]>::last) else {
         return report
-            .not_checked(format!("the raft index of {what}: the log of its cluster is not known"));
+            .not_checked(format!("the raft index of {save}: the log of its cluster is not known"));
     };
     report.checked(
         &[Rule::WrongSnapshot],
@@ -224,7 +216,7 @@ fn held(
     );
     if logged.revision != revision {
         let text = format!(
-            "the snapshot from {what} is at raft index {index} and has revision {revision}; the log \
+            "the snapshot from {save} is at raft index {index} and has revision {revision}; the log \
              up to that index implies revision {}",
             logged.revision
         );
@@ -261,18 +253,14 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
 fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut reported: BTreeMap<(usize, i64, i64), (u32, &Operation)> = BTreeMap::new();
     for operation in &history.operations {
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        if let (Call::HashKv { revision: requested }, Body::HashKv { hash, compact_revision, .. }) =
-            (&operation.call, &reply.body)
-            && let Some(hash_revision) = hashed_at(*requested, &reply.body)
-        {
-            let key = (owners.operation(operation), hash_revision, *compact_revision);
-            reported.entry(key).or_insert((*hash, operation));
+        if let Some(Hashed { revision, compacted, hash }) = Hashed::of(operation) {
+            let key = (owners.operation(operation), revision, compacted);
+            reported.entry(key).or_insert((hash, operation));
         }
     }
     let mut compared = 0;
     for (at, restored) in history.restored.iter().enumerate() {
-        let save = &history.operations[restored.saved.0 as usize];
+        let save = history.operation(restored.saved);
         let (Some((parent, _)), Some((newest, _))) =
             (origin(history, restored, owners), saved(save))
         else {
@@ -292,8 +280,7 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 let text = format!(
                     "at revision {revision}, compacted at {compacted}, {} hashes to {before}, and \
                      {}, after a restore, to {hash}",
-                    describe::operation(first),
-                    describe::operation(by)
+                    first, by
                 );
                 report.find(Rule::HashChanged, Evidence::of(&[first, by]), text);
             }
@@ -328,7 +315,7 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
         }
     }
     for watched in history.watched.iter().filter(|watched| watched.message.revision > 0) {
-        let operation = &history.operations[watched.op.0 as usize];
+        let operation = history.operation(watched.op);
         all.push(reported(operation, watched.at, watched.message.revision));
     }
     all.retain(|reported| reported.generation <= history.restored.len());
@@ -348,10 +335,10 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 "revision decreased for client {}: {} returned revision {}, and after the restore \
                  the cluster returns {}, in its answer to {}",
                 reported.client.0,
-                describe::operation(before.operation),
+                before.operation,
                 before.revision,
                 reported.revision,
-                describe::operation(reported.operation)
+                reported.operation
             );
             let evidence = Evidence::of(&[before.operation, reported.operation]);
             report.find(Rule::RevisionDecreased, evidence, text);

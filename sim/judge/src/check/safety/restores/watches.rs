@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, Call, ClientId, History, Operation, Rule};
-use detsim_spec::describe;
 use detsim_spec::model::Span;
 use detsim_spec::watches::{delivered_up_to, position, responses};
 
@@ -75,8 +74,7 @@ pub(super) fn check(
         };
         let text = format!(
             "{} resumes where {} had left off. The restored cluster accepts the watch, though {though}",
-            describe::operation(operation),
-            describe::operation(before.operation)
+            operation, before.operation
         );
         report.find(rule, Evidence::of(&[before.operation, operation]), text);
     }

@@ -46,12 +46,7 @@ impl<'a> Uninterrupted<'a> {
         let owners = Owners::of(history, Some(internals));
         let mut applied = BTreeMap::new();
         for application in &internals.applied {
-            let key = (
-                owners.member(application.member, application.at),
-                application.cluster,
-                application.index,
-            );
-            applied.entry(key).or_insert(*application);
+            applied.entry(place(&owners, application)).or_insert(*application);
         }
         let run = View::of(history, Some(internals));
         let known = |store: &Store<'_>| {
@@ -88,20 +83,20 @@ impl<'a> Uninterrupted<'a> {
         let mut others = theirs.operations.iter().take_while(requested);
         for operation in ours.operations.iter().take_while(requested) {
             let Some(same) = others.next() else {
-                return Some(format!("{} was not invoked", describe::operation(operation)));
+                return Some(format!("{} was not invoked", operation));
             };
             if !is_alike(operation, same, until) {
                 return Some(format!(
                     "{} ended as `{}` without the crash, but with the crash {} ended as `{}`",
-                    describe::operation(operation),
+                    operation,
                     words::outcome(operation),
-                    describe::operation(same),
+                    same,
                     words::outcome(same)
                 ));
             }
         }
         if let Some(more) = others.next() {
-            return Some(format!("{} was invoked only with the crash", describe::operation(more)));
+            return Some(format!("{} was invoked only with the crash", more));
         }
         let mut watched = theirs.watched.iter().filter(|it| it.at < until);
         let expected = ours.watched.iter().filter(|it| it.at < until);
@@ -137,12 +132,9 @@ impl<'a> Uninterrupted<'a> {
         let owners = Owners::of(&other.history, Some(&other.internals));
         let again = other.internals.applied.iter().filter(|it| it.at >= until);
         for application in again {
-            let key = (
-                owners.member(application.member, application.at),
-                application.cluster,
-                application.index,
-            );
-            let Some(first) = self.applied.get(&key).filter(|first| first.at < until) else {
+            let Some(first) =
+                self.applied.get(&place(&owners, application)).filter(|first| first.at < until)
+            else {
                 continue;
             };
             let is_same = (first.term, first.revision, first.digest)
@@ -243,6 +235,11 @@ impl<'a> Uninterrupted<'a> {
             (what, Vec::new())
         })
     }
+}
+
+/// The generation, the cluster ID and the index of an applied entry.
+fn place(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
+    (owners.member(applied.member, applied.at), applied.cluster, applied.index)
 }
 
 fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time) -> Finding {

@@ -52,7 +52,7 @@ pub(in crate::check) fn check(
             state.receive(watched);
         }
         silences.note(&state, None);
-        events += state.events();
+        events += state.events;
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);
         is_event_owed |= state.first_undelivered(health.acknowledged().by(end)).is_some();
         for (at, wrong) in state.violations {

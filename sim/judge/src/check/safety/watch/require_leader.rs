@@ -116,7 +116,7 @@ impl<'a> Leaders<'a> {
 
     fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {
         let name = describe::member(self.history, operation.member);
-        let text = format!("{} through {name} {what}", describe::operation(operation));
+        let text = format!("{} through {name} {what}", operation);
         report.find(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
     }
 }

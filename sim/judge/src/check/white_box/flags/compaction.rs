@@ -95,7 +95,12 @@ impl Promises<'_> {
                         end.since(span.since).as_millis(),
                         shown(retention)
                     );
-                    return self.find(Rule::CompactionMissed, (member, end), &text, report);
+                    return report.blame_member(
+                        self.history,
+                        Rule::CompactionMissed,
+                        (member, end),
+                        &text,
+                    );
                 }
             }
         }

@@ -12,12 +12,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberIndex, OpId, Operation, Outcome,
-    ProcessFlags, RaftRole, Reply, ResourceSample, Rule, Time, Watched,
+    Body, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, ProcessFlags,
+    RaftRole, Reply, ResourceSample, Rule, Time, Watch,
 };
 use detsim_spec::deadlines::REDIAL;
-use detsim_spec::describe;
 use detsim_spec::requests::payloads;
+use detsim_spec::watches::responses;
 
 use super::resources::by_process;
 use crate::check::Checker;
@@ -86,12 +86,6 @@ impl Promises<'_> {
             .any(|(who, during)| *who == member && *during.start() <= to && from <= *during.end())
     }
 
-    fn find(&self, rule: Rule, (member, at): (MemberIndex, Time), what: &str, report: &mut Report) {
-        let text =
-            format!("at {} ms {} {what}", at.0 / 1_000_000, describe::member(self.history, member));
-        report.find(rule, Evidence::internal(vec![member], at), text);
-    }
-
     /// `--snapshot-count`: no more applied entries than that stay without a snapshot for long.
     fn snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
         for now in samples {
@@ -115,7 +109,12 @@ impl Promises<'_> {
                     now.log.snapshot,
                     now.at.since(then.at).as_millis()
                 );
-                return self.find(Rule::SnapshotMissed, (now.member, now.at), &text, report);
+                return report.blame_member(
+                    self.history,
+                    Rule::SnapshotMissed,
+                    (now.member, now.at),
+                    &text,
+                );
             }
         }
     }
@@ -135,7 +134,12 @@ impl Promises<'_> {
                 let text = format!(
                     "has kept {kept} applied entries; --snapshot-catchup-entries is {promised}"
                 );
-                return self.find(Rule::CatchupCut, (now.member, now.at), &text, report);
+                return report.blame_member(
+                    self.history,
+                    Rule::CatchupCut,
+                    (now.member, now.at),
+                    &text,
+                );
             }
         }
     }
@@ -154,7 +158,12 @@ impl Promises<'_> {
                 report.count(&[Rule::NoPreVote], 1);
                 if state.role == RaftRole::Candidate && state.term > before.term {
                     let text = format!("campaigns in term {} without a pre-vote", state.term);
-                    self.find(Rule::NoPreVote, (state.member, state.at), &text, report);
+                    report.blame_member(
+                        self.history,
+                        Rule::NoPreVote,
+                        (state.member, state.at),
+                        &text,
+                    );
                 }
             }
         }
@@ -175,11 +184,11 @@ impl Promises<'_> {
         report.count(&[Rule::TooLarge], 1);
         let bytes = payloads(&operation.call).into_iter().sum::<usize>() as u64;
         if bytes > flags.max_request_bytes {
-            let (what, limit) = (describe::operation(operation), flags.max_request_bytes);
-            let text = format!(
-                "{what} has {bytes} bytes of keys and values; --max-request-bytes is {limit}"
+            let fact = format!(
+                "was accepted with {bytes} bytes of keys and values; --max-request-bytes is {}",
+                flags.max_request_bytes
             );
-            report.find(Rule::TooLarge, Evidence::of(&[operation]), text);
+            report.blame(Rule::TooLarge, operation, fact);
         }
     }
 
@@ -208,12 +217,12 @@ impl Promises<'_> {
         let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
         let running = voters.iter().filter(is_running).count();
         if report.is_owed(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
-            let (what, voters) = (describe::operation(operation), voters.len());
-            let text = format!(
-                "{what} leaves {voters} voters, of which only {running} are running; \
-                 --strict-reconfig-check is on"
+            let fact = format!(
+                "leaves {} voters, of which only {running} are running; \
+                 --strict-reconfig-check is on",
+                voters.len()
             );
-            report.find(Rule::UnsafeChange, Evidence::of(&[operation]), text);
+            report.blame(Rule::UnsafeChange, operation, fact);
         }
     }
 
@@ -228,16 +237,11 @@ impl Promises<'_> {
     /// `--watch-progress-notify-interval`: a watch that asked for it hears of progress at the
     /// second tick without an event. Ticks may be a tenth further apart than the flag says.
     fn progress_interval(&self, report: &mut Report) {
-        let mut watches: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
-        for watched in &self.history.watched {
-            let call = &self.history.operations[watched.op.0 as usize].call;
-            if matches!(call, Call::Watch(it) if it.progress_notify) {
-                watches.entry(watched.op).or_default().push(watched);
-            }
-        }
-        for (op, received) in watches {
-            let operation = &self.history.operations[op.0 as usize];
-            let Call::Watch(watch) = &operation.call else { continue };
+        for (op, received) in responses(self.history) {
+            let operation = self.history.operation(op);
+            let Call::Watch(watch @ Watch { progress_notify: true, .. }) = &operation.call else {
+                continue;
+            };
             let Some(flags) = self.flags(operation.member, received[0].at) else {
                 continue;
             };
@@ -266,7 +270,7 @@ impl Promises<'_> {
                 if report.is_owed(Rule::ProgressMissed, exemption) {
                     let text = format!(
                         "{} has received nothing for {} ms; --watch-progress-notify-interval is {} ms",
-                        describe::operation(operation),
+                        operation,
                         end.since(last.at).as_millis(),
                         flags.progress_interval_ms
                     );

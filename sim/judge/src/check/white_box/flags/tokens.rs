@@ -10,7 +10,6 @@ use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
 use super::Promises;
 use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
-use detsim_spec::describe;
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
 /// Whether the operation's member has accepted its token, as of its response.
@@ -97,9 +96,9 @@ impl Promises<'_> {
             && is_refused
             && !self.has_loaded(member, from, to)
         {
-            let (what, since) = (describe::operation(operation), to.since(from).as_millis());
+            let since = to.since(from).as_millis();
             let text = format!(
-                "{what} was refused for an invalid token, though this member had accepted the \
+                "{operation} was refused for an invalid token, though this member had accepted the \
                  token {since} ms earlier"
             );
             report.find(Rule::TokenDropped, Evidence::of(&[last, operation]), text);

@@ -16,7 +16,6 @@ use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
 use crate::check::support::sorted;
-use detsim_spec::describe;
 use detsim_spec::errors::{CORRUPT, bare};
 use detsim_spec::model::{Model, Refusal};
 
@@ -82,7 +81,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             let text = format!(
                 "the answer to {} fits the state after no entry from {from} to {index}; after the \
                  last, {}",
-                describe::operation(operation),
+                operation,
                 state.words(rule, &operation.call)
             );
             report.find(rule, Evidence::of(&[operation]), text);

@@ -41,8 +41,7 @@ fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
         history.processes.iter().rfind(|it| it.member == member && it.started < forced)?;
     let is_replaced =
         processes.data_changed(member).any(|at| earlier.started < at && at <= operation.completed);
-    let own = history.operations.iter().filter(|other| other.member == member);
-    let mut answered = own.filter(|other| other.reply().is_some());
+    let mut answered = history.sent_to(member).filter(|other| other.reply().is_some());
     let mut stops = history.exits.iter().filter(|exit| exit.is_orderly_stop());
     let has_served = operation.completed < ended
         || answered.any(|other| forced <= other.invoked && other.completed <= ended)

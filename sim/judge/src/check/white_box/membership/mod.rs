@@ -19,8 +19,8 @@ use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Body, Call, CheckReport, Committed, History, Internals, MemberEntry, MemberIndex, Operation,
-    Outcome, RaftEvent, Rule, Time,
+    Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation, RaftEvent,
+    Rule, Time,
 };
 
 pub(super) use self::log::Log;
@@ -28,6 +28,7 @@ use self::log::{Change, Configuration, Rules};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
+use crate::check::support::replay::logs_by_cluster;
 use detsim_spec::describe::{self, identities};
 use detsim_spec::errors::error_of;
 
@@ -76,7 +77,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             };
             refusals::check((history, internals), operation, text, states, &mut report);
         }
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
+        let Some(reply) = operation.reply() else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
         let local =
             || local_states(history, internals, log, &acknowledged, operation, operation.member);
@@ -106,12 +107,8 @@ pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec
 
 /// Replays every complete log.
 pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
-    let mut entries: BTreeMap<u64, Vec<&Committed>> = BTreeMap::new();
-    for entry in &internals.committed {
-        entries.entry(entry.cluster).or_default().push(entry);
-    }
     let mut logs = Logs::new();
-    for (cluster, entries) in entries {
+    for (cluster, entries) in logs_by_cluster(internals) {
         let configured: BTreeSet<u64> = internals
             .facts
             .iter()
@@ -223,7 +220,7 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
 /// The addition or removal that a response shows its member to have applied. A promotion shows
 /// nothing, because a follower only forwards it.
 fn applied_change(operation: &Operation) -> Option<(&Operation, Change)> {
-    match (&operation.call, &operation.reply()?.body) {
+    match (&operation.call, operation.body()?) {
         (_, &Body::Members { added: Some(id), .. }) => Some((operation, Change::Add(id))),
         (&Call::MemberRemove { id }, _) => Some((operation, Change::Remove(id))),
         _ => None,

@@ -1,6 +1,6 @@
 //! Handwritten member lists and configurations that match or contradict the log.
 
-use detsim_record::{Applied, Command, MembershipChange, OpId, RaftFact, Time};
+use detsim_record::{Applied, Command, MembershipChange, OpId, Outcome, RaftFact, Time};
 
 use super::*;
 use crate::check::tests::script::Script;

@@ -5,8 +5,8 @@
 use std::cmp::Ordering;
 
 use detsim_record::{
-    Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
-    MemberEntry, MemberIndex, Sample, Time,
+    AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue, MemberEntry,
+    MemberIndex, Sample, Time,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
@@ -70,25 +70,21 @@ type Row<'a, T> = (Option<&'a T>, Option<&'a T>);
 
 /// The first differing row of two lists sorted by `key`.
 fn row<'a, T: PartialEq, K: Ord + 'a>(
-    found: impl Iterator<Item = &'a T>,
-    expected: impl Iterator<Item = &'a T>,
+    mut found: impl Iterator<Item = &'a T>,
+    mut expected: impl Iterator<Item = &'a T>,
     key: impl Fn(&'a T) -> &'a K,
 ) -> Option<Row<'a, T>> {
-    let (mut found, mut expected) = (found.peekable(), expected.peekable());
-    while let (Some(one), Some(other)) = (found.peek().copied(), expected.peek().copied()) {
-        if one != other {
-            return Some(match key(one).cmp(key(other)) {
-                Ordering::Less => (Some(one), None),
-                Ordering::Equal => (Some(one), Some(other)),
-                Ordering::Greater => (None, Some(other)),
-            });
+    loop {
+        match (found.next(), expected.next()) {
+            (None, None) => return None,
+            (Some(one), Some(other)) => match key(one).cmp(key(other)) {
+                _ if one == other => {}
+                Ordering::Less => return Some((Some(one), None)),
+                Ordering::Equal => return Some((Some(one), Some(other))),
+                Ordering::Greater => return Some((None, Some(other))),
+            },
+            row => return Some(row),
         }
-        found.next();
-        expected.next();
-    }
-    match (found.next(), expected.next()) {
-        (None, None) => None,
-        row => Some(row),
     }
 }
 
@@ -208,6 +204,5 @@ fn member(member: &MemberEntry) -> String {
 }
 
 fn alarm(alarm: &AlarmEntry) -> String {
-    let known = Alarm::NAMES.iter().find(|(kind, _)| *kind == alarm.alarm);
-    format!("{} of {:x}", known.map_or("?", |(_, name)| name), alarm.member)
+    format!("{} of {:x}", alarm.alarm.name(), alarm.member)
 }

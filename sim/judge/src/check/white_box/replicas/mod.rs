@@ -12,11 +12,11 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use crate::check::support::replay::logs_by_cluster;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, Body, Call, CheckReport, Committed, History, Internals, MemberIndex, OpId, Outcome,
-    Rule, Sample, Time,
+    Applied, Body, Call, CheckReport, History, Internals, Operation, Rule, Sample, Time,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
@@ -76,50 +76,60 @@ pub(in crate::check) fn difference(
 }
 
 /// The revision that a HashKV reply covers. etcd 3.5 omits it, as does 3.6 if none was requested.
-pub(in crate::check) fn hashed_at(requested: i64, answer: &Body) -> Option<i64> {
-    let Body::HashKv { hash_revision, .. } = answer else { return None };
-    [*hash_revision, requested].into_iter().find(|revision| *revision > 0)
+pub(in crate::check) struct Hashed {
+    pub revision: i64,
+    pub compacted: i64,
+    pub hash: u32,
+}
+
+impl Hashed {
+    /// `None` unless the operation is a successful HashKV whose revision is known. etcd 3.5 omits
+    /// the revision from its response, and so does 3.6 if the request names none.
+    pub fn of(operation: &Operation) -> Option<Hashed> {
+        let (
+            &Call::HashKv { revision: requested },
+            &Body::HashKv { hash, compact_revision, hash_revision },
+        ) = (&operation.call, operation.body()?)
+        else {
+            return None;
+        };
+        let revision = [hash_revision, requested].into_iter().find(|revision| *revision > 0)?;
+        Some(Hashed { revision, compacted: compact_revision, hash })
+    }
 }
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
 fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
-    let mut first: BTreeMap<(u64, i64, i64), (u32, OpId, MemberIndex)> = BTreeMap::new();
+    let mut first: BTreeMap<(u64, i64, i64), (u32, &Operation)> = BTreeMap::new();
     let mut compared = 0;
     for operation in &history.operations {
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        let (Call::HashKv { revision: requested }, Body::HashKv { hash, compact_revision, .. }) =
-            (&operation.call, &reply.body)
+        let Some((reply, Hashed { revision, compacted, hash })) =
+            operation.reply().zip(Hashed::of(operation))
         else {
             continue;
         };
-        let (hash, compact_revision) = (*hash, *compact_revision);
-        let Some(hash_revision) = hashed_at(*requested, &reply.body) else { continue };
         if let Some(exemption) =
             health.bit_rot(operation.member, operation.invoked, operation.completed)
         {
             report.exempt(Rule::HashMismatch, exemption);
             continue;
         }
-        let key = (reply.header.cluster_id, hash_revision, compact_revision);
-        let (expected, by, member) =
-            *first.entry(key).or_insert((hash, operation.id, operation.member));
-        compared += usize::from(by != operation.id);
+        let key = (reply.header.cluster_id, revision, compacted);
+        let (expected, by) = *first.entry(key).or_insert((hash, operation));
+        compared += usize::from(by.id != operation.id);
         if hash != expected {
             let evidence = Evidence {
-                operations: vec![by, operation.id],
-                members: vec![member, operation.member],
+                operations: vec![by.id, operation.id],
+                members: vec![by.member, operation.member],
                 at: operation.completed,
             };
-            report.find(
-                Rule::HashMismatch,
-                evidence,
-                format!(
-                    "at revision {hash_revision}, compacted at {compact_revision}, {} hashes to \
-                     {hash} and {} to {expected}",
-                    describe::member(history, operation.member),
-                    describe::member(history, member),
-                ),
+            let text = format!(
+                "at revision {revision} with compact revision {compacted}, the hash of {} is \
+                 {hash}, but the hash of {} is {expected}",
+                describe::member(history, operation.member),
+                describe::member(history, by.member)
             );
+            report.find(Rule::HashMismatch, evidence, text);
         }
     }
     report.checked(&[Rule::HashMismatch], compared, "HashKV answers compared with an earlier one");
@@ -135,7 +145,7 @@ fn digests(
     report: &mut Report,
 ) -> bool {
     let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
-    let mut diverged: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
+    let mut diverged = BTreeSet::new();
     let (mut rotten, mut compared) = (false, 0);
     for applied in &internals.applied {
         if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
@@ -147,10 +157,9 @@ fn digests(
         let known = *first.entry((applied.cluster, applied.index)).or_insert(applied);
         let same = (known.term, known.revision, known.digest)
             == (applied.term, applied.revision, applied.digest);
-        if same || diverged.contains_key(&(applied.member, applied.incarnation)) {
+        if same || !diverged.insert((applied.member, applied.incarnation)) {
             continue;
         }
-        diverged.insert((applied.member, applied.incarnation), applied.index);
         let at = (applied.cluster, applied.index);
         let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == at);
         let evidence = Evidence {
@@ -202,12 +211,8 @@ fn against_model(
     report: &mut Report,
 ) -> FromModel {
     let mut found = FromModel::default();
-    let mut logs: BTreeMap<u64, Vec<&Committed>> = BTreeMap::new();
-    for entry in &internals.committed {
-        logs.entry(entry.cluster).or_default().push(entry);
-    }
     let (mut revisions, mut samples) = (0, 0);
-    for (&cluster, log) in &logs {
+    for (&cluster, log) in &logs_by_cluster(internals) {
         if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
             report.not_checked(format!(
                 "whether the state of cluster {cluster:x} matches the model: its log is incomplete"

@@ -1,6 +1,8 @@
 //! Tests of the replica checker, with equal and with diverged members.
 
-use detsim_record::{Alarm, AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
+use detsim_record::{
+    Alarm, AlarmEntry, Call, Command, Committed, MemberEntry, MemberIndex, MemberName, OpId, Time,
+};
 
 use super::*;
 use crate::check::tests::script::{Script, kv, put};

@@ -31,7 +31,7 @@ impl Process<'_> {
                     && operation.invoked <= last.at
                     && operation.completed >= since
             };
-            if period.healed.after(self.history.recovery_within(period.until)) > last.at
+            if self.history.recovery_deadline(period) > last.at
                 || !period.survivors.contains(&last.member)
                 || first.log.holds != last.log.holds
                 || self.history.operations.iter().any(holds)

@@ -16,15 +16,13 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, Outcome,
-    ResourceSample, Rule,
+    Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, ResourceSample, Rule,
 };
 
 use crate::check::Checker;
 use crate::check::health::Health;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use detsim_spec::deadlines::TIMER_DELAY;
-use detsim_spec::describe;
 use detsim_spec::requests::{Step, taken};
 
 /// A member refuses writes when it has more committed entries than this left to apply.
@@ -61,9 +59,13 @@ pub(in crate::check) fn check(
     for measurements in &by_process(&internals.measured) {
         let process = Process { history, measurements };
         process.log(&mut report);
-        process.watches(&mut report);
-        process.proposals(&mut report);
-        process.queues(&mut report);
+        for excess in [excess_of_watches, excess_of_proposals, excess_of_queues] {
+            if let Some((sample, (rule, text))) =
+                measurements.iter().find_map(|it| Some((it, excess(it)?)))
+            {
+                process.find(rule, sample, &text, &mut report);
+            }
+        }
         process.files(&mut report);
         process.quota(&mut report);
         process.held(health, &mut report);
@@ -83,12 +85,8 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
-    fn find(&self, rule: Rule, measurements: &ResourceSample, what: &str, report: &mut Report) {
-        let name = describe::member(self.history, measurements.member);
-        let at = measurements.at.0 / 1_000_000;
-        let text = format!("at {at} ms {name} {what}");
-        let evidence = Evidence::internal(vec![measurements.member], measurements.at);
-        report.find(rule, evidence, text);
+    fn find(&self, rule: Rule, sample: &ResourceSample, what: &str, report: &mut Report) {
+        report.blame_member(self.history, rule, (sample.member, sample.at), what);
     }
 
     /// The in-memory log keeps only the configured catch-up entries below the database's index.
@@ -122,80 +120,6 @@ impl Process<'_> {
         }
     }
 
-    /// No stream or watcher leaks, and no response is sent into a full flow-control window.
-    fn watches(&self, report: &mut Report) {
-        for measurements in self.measurements {
-            let (streams, open) = measurements.streams;
-            if streams > open {
-                let text = format!("has {streams} streams, but clients have only {open} open");
-                return self.find(Rule::StateKept, measurements, &text, report);
-            }
-            let (watchers, reported) = measurements.watchers;
-            if watchers > reported + measurements.queued_answers {
-                let text = format!(
-                    "has {watchers} watchers; clients know of {reported}, and {} responses are queued",
-                    measurements.queued_answers
-                );
-                return self.find(Rule::StateKept, measurements, &text, report);
-            }
-            if measurements.without_room > 0 {
-                let text = format!(
-                    "has sent {} responses on streams whose flow-control window was full",
-                    measurements.without_room
-                );
-                return self.find(Rule::FlowControl, measurements, &text, report);
-            }
-        }
-    }
-
-    /// Writes are refused when applying is far behind, and none waits for ever.
-    fn proposals(&self, report: &mut Report) {
-        for measurements in self.measurements {
-            if measurements.taken_behind > BEHIND_MAX {
-                let text = format!(
-                    "has accepted a write with {} committed entries still to apply; it must refuse \
-                     writes above {BEHIND_MAX}",
-                    measurements.taken_behind
-                );
-                return self.find(Rule::FlowControl, measurements, &text, report);
-            }
-            if measurements.longest_wait_ms
-                > measurements.wait_limit_ms + TIMER_DELAY.as_millis() as u64
-            {
-                let text = format!(
-                    "has a proposal that has waited {} ms; {} ms is the limit",
-                    measurements.longest_wait_ms, measurements.wait_limit_ms
-                );
-                return self.find(Rule::StateKept, measurements, &text, report);
-            }
-        }
-    }
-
-    /// In-flight appends stay within etcd's limit, pending requests within the number that clients
-    /// await, and expiry timers within the number of leases.
-    fn queues(&self, report: &mut Report) {
-        for measurements in self.measurements {
-            if measurements.appends_in_flight > INFLIGHT_MAX {
-                let text = format!(
-                    "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
-                    measurements.appends_in_flight
-                );
-                return self.find(Rule::FlowControl, measurements, &text, report);
-            }
-            let (kept, awaited) = measurements.requests;
-            if kept > awaited {
-                let text =
-                    format!("keeps {kept} pending requests, but clients wait for only {awaited}");
-                return self.find(Rule::StateKept, measurements, &text, report);
-            }
-            let (leases, times) = measurements.leases;
-            if times > leases {
-                let text = format!("has {times} expiry timers for {leases} leases");
-                return self.find(Rule::StateKept, measurements, &text, report);
-            }
-        }
-    }
-
     /// A member that is above its quota acknowledges no put.
     fn quota(&self, report: &mut Report) {
         let is_above = |sample: &ResourceSample| {
@@ -204,7 +128,7 @@ impl Process<'_> {
         let above = self.measurements.iter().find(|it| is_above(it));
         let (Some(above), Some(last)) = (above, self.measurements.last()) else { return };
         // A database that has shrunk accepts writes again.
-        let of_member = || self.history.operations.iter().filter(|it| it.member == above.member);
+        let of_member = || self.history.sent_to(above.member);
         let defragmented = of_member().filter(|it| it.call == Call::Defragment);
         let is_smaller =
             |pair: &&[&ResourceSample]| pair[1].database_bytes < pair[0].database_bytes;
@@ -223,7 +147,7 @@ impl Process<'_> {
                     "has a database of {} bytes, above its quota of {}, and acknowledges {}",
                     above.database_bytes,
                     above.quota_bytes.unwrap_or_default(),
-                    describe::operation(operation)
+                    operation
                 );
                 return self.find(Rule::QuotaExceeded, above, &text, report);
             }
@@ -231,9 +155,80 @@ impl Process<'_> {
     }
 }
 
+/// Finds a leaked stream or watcher, or a response that was sent into a full flow-control window.
+fn excess_of_watches(sample: &ResourceSample) -> Option<(Rule, String)> {
+    let &ResourceSample {
+        streams: (streams, open),
+        watchers: (watchers, known),
+        queued_answers,
+        without_room,
+        ..
+    } = sample;
+    Some(if streams > open {
+        (Rule::StateKept, format!("keeps {streams} streams, but clients have only {open} open"))
+    } else if watchers > known + queued_answers {
+        let text = format!(
+            "keeps {watchers} watchers, but clients know of only {known}, and only \
+             {queued_answers} responses are queued"
+        );
+        (Rule::StateKept, text)
+    } else if without_room > 0 {
+        let text = format!(
+            "has sent {without_room} responses on streams whose flow-control window was full"
+        );
+        (Rule::FlowControl, text)
+    } else {
+        return None;
+    })
+}
+
+/// Finds a write that was accepted although the member was far behind with applying, or a proposal
+/// that has outlived its timeout.
+fn excess_of_proposals(sample: &ResourceSample) -> Option<(Rule, String)> {
+    let &ResourceSample { taken_behind, longest_wait_ms, wait_limit_ms, .. } = sample;
+    Some(if taken_behind > BEHIND_MAX {
+        let text = format!(
+            "has accepted a write with {taken_behind} committed entries still to apply; it must \
+             refuse writes above {BEHIND_MAX}"
+        );
+        (Rule::FlowControl, text)
+    } else if longest_wait_ms > wait_limit_ms + TIMER_DELAY.as_millis() as u64 {
+        let text = format!(
+            "has a proposal that has waited {longest_wait_ms} ms; {wait_limit_ms} ms is the limit"
+        );
+        (Rule::StateKept, text)
+    } else {
+        return None;
+    })
+}
+
+/// Finds more appends in flight than etcd allows, more pending requests than clients wait for, or
+/// more expiry timers than leases.
+fn excess_of_queues(sample: &ResourceSample) -> Option<(Rule, String)> {
+    let &ResourceSample {
+        appends_in_flight,
+        requests: (kept, awaited),
+        leases: (leases, timers),
+        ..
+    } = sample;
+    Some(if appends_in_flight > INFLIGHT_MAX {
+        let text = format!(
+            "has {appends_in_flight} appends in flight to one peer; {INFLIGHT_MAX} is the limit"
+        );
+        (Rule::FlowControl, text)
+    } else if kept > awaited {
+        let text = format!("keeps {kept} pending requests, but clients wait for only {awaited}");
+        (Rule::StateKept, text)
+    } else if timers > leases {
+        (Rule::StateKept, format!("has {timers} expiry timers for {leases} leases"))
+    } else {
+        return None;
+    })
+}
+
 /// Whether the operation was acknowledged and executed a put.
 fn has_put(operation: &Operation) -> bool {
-    let Some(Outcome::Ok(reply)) = &operation.outcome else { return false };
+    let Some(reply) = operation.reply() else { return false };
     taken(&operation.call, reply).steps.iter().any(|step| matches!(step, Step::Put { .. }))
 }
 

@@ -56,7 +56,8 @@ pub(in crate::check) struct WatchState<'a> {
     last: Option<(i64, bool)>,
     /// The events of that revision, by key and kind.
     of_last: BTreeSet<(Blob, bool)>,
-    events: usize,
+    /// How many events the watch has received.
+    pub events: usize,
     /// Set at the first mismatch. Content is no longer compared, since the rest would differ too.
     has_diverged: bool,
 }
@@ -146,11 +147,6 @@ impl<'a> WatchState<'a> {
             events: 0,
             has_diverged: false,
         }
-    }
-
-    /// How many events were received.
-    pub fn events(&self) -> usize {
-        self.events
     }
 
     /// The first revision that may still need delivery, if the watch is open and correct so far.
@@ -247,10 +243,9 @@ impl<'a> WatchState<'a> {
 
     /// The newest revision that the member had returned when the watch was invoked.
     fn known_before(&self) -> i64 {
-        let own = self.history.operations.iter().filter(|it| it.member == self.operation.member);
-        let earlier =
-            own.filter(|it| it.completed <= self.operation.invoked).filter_map(Operation::reply);
-        earlier.map(|reply| reply.header.revision).max().unwrap_or(0)
+        let own = self.history.sent_to(self.operation.member);
+        let earlier = own.filter(|it| it.completed <= self.operation.invoked);
+        earlier.filter_map(Operation::revision).max().unwrap_or(0)
     }
 
     /// Checks that a header's revision exists, covers its events, and decreases only in a batch.

@@ -93,7 +93,7 @@ pub(crate) fn remark(run: &RunRecord) -> Option<String> {
         let what = Vec::from_iter(outlived.map(|it| format!("cannot {}", it.what)));
         (!what.is_empty()).then(|| {
             format!(
-                "before {} failed, it had gone on although the sandbox {}",
+                "before {} failed, it had kept running although the sandbox {}",
                 run.history.app_name(app),
                 words::and(what)
             )
@@ -109,7 +109,7 @@ fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Opti
     let (name, line) = (history.app_name(app), app.line);
     let last_words = match refusals.last()?.last_words.as_deref() {
         None | Some("") => String::new(),
-        Some(words) => format!(". The last words of {name}: {words}"),
+        Some(words) => format!(". The last output of {name}: {words}"),
     };
     let what = words::and(refusals.iter().map(|it| format!("cannot {}", it.what)).collect());
     Some(format!("for {name} (line {line}), the sandbox {what}. Then {failure}{last_words}"))
@@ -142,8 +142,8 @@ mod tests {
 
     #[test]
     fn a_failure_after_a_refusal_is_undecided_even_if_it_is_expected() {
-        let reason = "for a (line 2), the sandbox cannot fly. Then a exited with code 1. The \
-                      last words of a: no wings";
+        let reason = "for a (line 2), the sandbox cannot fly. Then a exited with code 1. The last output \
+             of a: no wings";
         for run in [judged(1, |_| {}), judged(1, |it| it.history.exits[0].expected = true)] {
             assert_eq!((run.verdict, &*run.reason), (Verdict::Undecided, reason));
         }
@@ -168,7 +168,7 @@ mod tests {
         for run in [judged(1, works), judged(1, probes)] {
             assert_eq!(run.signature, "app/exit");
             assert!(
-                run.remarks[0].starts_with("before a failed, it had gone on"),
+                run.remarks[0].starts_with("before a failed, it had kept running"),
                 "{:?}",
                 run.remarks
             );

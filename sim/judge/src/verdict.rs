@@ -259,7 +259,7 @@ fn why_undecided(policy: &Policy, report: &CheckReport) -> String {
 fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
     let (mut checked, mut not_checked) = (run.execution.met.clone(), run.execution.limits.clone());
     if let Ending::CutShort(why) = &run.execution.ending {
-        not_checked.push(format!("the rest of the script: {why}"));
+        not_checked.push(format!("the rest of the scenario: {why}"));
     }
     if run.policy.checkers.is_empty() {
         not_checked.push("the history: the scenario has no `check` statement".to_owned());
@@ -284,9 +284,9 @@ fn vacuity(run: &RunRecord) -> Option<String> {
     };
     let why = match (execution.has_expectations || has_checked(Policy::ALL), &*policy.checkers) {
         (false, []) => {
-            "nothing was tested: end the scenario with `check all`, or say what to `expect`"
+            "nothing was tested: end the scenario with `check all`, or add an `expect` statement"
         }
-        (false, _) => "its checkers had nothing to check",
+        (false, _) => "the scenario's checkers had nothing to check",
         _ if execution.has_workloads
             && !execution.has_expectations
             && history.operations.iter().all(|it| it.reply().is_none()) =>

@@ -74,6 +74,14 @@ pub fn duration(nanos: u64) -> String {
     }
 }
 
+/// Shows the number and the request, as findings cite them: `op 4 (put a = 1)`.
+impl Display for Operation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // A long transaction is truncated, so that it does not bury the rest of the sentence.
+        write!(f, "op {} ({})", self.id.0, cut(&call(&self.call), 70))
+    }
+}
+
 /// Describes a request.
 pub fn call(call: &Call) -> String {
     match call {

@@ -185,14 +185,17 @@ fn pairs(got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
         (None, None) => return Ok(()),
         (Some(got), Some(usual)) if got.key == usual.key => {
             let (got, usual) = describe::differing(got, usual);
-            format!("it says {got} instead of {usual}")
+            format!("the response has {got} instead of {usual}")
         }
         (_, Some(usual)) if got.iter().all(|it| it.key != usual.key) => {
-            format!("it lacks {}", describe::key_value(usual))
+            format!("the response lacks {}", describe::key_value(usual))
         }
         (got, usual) => {
-            let misplaced = got.or(usual).expect("one of them has another pair");
-            format!("it shows {} where that does not belong", describe::key_value(misplaced))
+            let misplaced = got.or(usual).expect("one of the lists is longer");
+            format!(
+                "the response has {} at a position where it does not belong",
+                describe::key_value(misplaced)
+            )
         }
     };
     Err(Disagreement { rule: Rule::WrongReply, text })

@@ -99,7 +99,8 @@ pub fn stop(election: Duration) -> Duration {
 /// How much longer a stop may take that [`slow_stop`] explains.
 pub const SLOW_STOP: Duration = Duration::from_secs(120);
 
-/// What a member's etcd may have to finish before it stops, beyond the waits that [`stop`] covers.
+/// Names the unfinished work that may delay the stop of a real etcd member beyond [`stop`], if
+/// there is any.
 pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str> {
     let process = history.process_at(member, Time::NEVER).filter(|it| it.release.is_some())?;
     let mut unanswered = history.operations.iter().filter(|operation| {

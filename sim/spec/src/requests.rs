@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::has_filters;
 use detsim_record::{
     Body, Call, Compare, DeleteRange, KeyValue, Operation, Operator, Put, Range, RangeReply, Reply,
     Target, Txn, TxnOp, TxnOpReply, TxnReply,
@@ -129,6 +128,16 @@ pub fn compared_version(compare: &Compare) -> Option<i64> {
         Target::Create(0) | Target::Version(0) => Some(0),
         _ => None,
     }
+}
+
+/// Whether a range filters its keys by their mod revisions or create revisions.
+pub(crate) fn has_filters(range: &Range) -> bool {
+    [
+        range.min_mod_revision,
+        range.max_mod_revision,
+        range.min_create_revision,
+        range.max_create_revision,
+    ] != [0; 4]
 }
 
 /// Whether a range reply lists every current key of its span, so that the others are absent.

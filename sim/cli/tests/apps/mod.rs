@@ -99,7 +99,7 @@ fn a_gap_of_the_sandbox_is_neither_blamed_on_the_program_nor_green() {
     std::fs::write(workdir.0.join("hidden"), "").unwrap();
     let again = "expect a exits code=0\nstart a\nwait 1s";
     for (script, then, verdict, named) in [
-        ("cat hidden", "wait 1s", "undecided", "The last words of a: cat: hidden"),
+        ("cat hidden", "wait 1s", "undecided", "The last output of a: cat: hidden"),
         ("cat hidden; sleep 100", "expect a log=done", "undecided", "cannot show hidden"),
         ("cat hidden; true", "expect a exits code=0", "passed", ""),
         ("cat hidden; sleep 100", "expect n1 log=nonsense", "unmet", "expect/log"),

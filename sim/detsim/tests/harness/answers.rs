@@ -154,7 +154,7 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
         history.watched.truncate(1)
     });
     assert!(run.reason.contains("--accept no-answers"), "{}", run.reason);
-    assert!(run.remarks[0].starts_with("1 watch stayed silent"), "{:?}", run.remarks);
+    assert!(run.remarks[0].starts_with("1 watch got no response"), "{:?}", run.remarks);
 }
 
 const RESTORES: &str = "lease-grant 7 ttl=2s\nput e v lease=7\nput k a\nsave b\nput k b\nstop n1\n\

@@ -76,9 +76,9 @@ impl Convention {
                  completions are listed in real-time order"
             }
             Convention::NilMatchesAnything => {
-                "Knossos accepts this history, because it lets an :ok read of nil match any value. \
-                 Here nil means an empty register. If those reads got no answer, they should end \
-                 as :fail or :info"
+                "Knossos accepts this history, because it lets an :ok read of nil match any \
+                 value. For detsim, nil means an empty register. If those reads got no response, \
+                 they should end as :fail or :info"
             }
             Convention::Serializable => {
                 "only real time is violated: the history is serializable, but not strictly \

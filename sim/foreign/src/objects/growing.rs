@@ -120,7 +120,7 @@ fn objects<'a>(
 
 /// Reports a read that contradicts the other accesses of its own operation.
 fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> Violation {
-    let text = format!("{}: what it read of {key} {fact}", operations[reader].name());
+    let text = format!("{}: its read of {key} {fact}", operations[reader].name());
     Violation { rule: Rule::Internal, operations: vec![reader], text }
 }
 
@@ -205,7 +205,7 @@ impl Judge<'_> {
         for read in reads {
             match lengths.binary_search(&read.found.len()) {
                 _ if self.shows_own(read) => {
-                    let fact = "holds an element that it had not yet appended";
+                    let fact = "contains an element that the same transaction appends only later";
                     flaws.push(internal(self.operations, read.operation, self.key, fact));
                 }
                 Ok(version) => versions[version].readers.push(read.operation),
@@ -272,7 +272,7 @@ impl Judge<'_> {
             }
             let reads = &self.object.reads;
             let reader = reads.iter().find(|read| read.found.contains(element));
-            let reader = reader.expect("somebody read it").operation;
+            let reader = reader.expect("some read returned the element").operation;
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
             let failed = (0..self.operations.len()).find(adds);
             let (rule, why) = match failed {
@@ -322,7 +322,7 @@ impl Judge<'_> {
                 versions.push(Version { writers: writers.collect(), readers: Vec::new() });
                 last = &read.found;
             }
-            let version = versions.last_mut().expect("there is the first one");
+            let version = versions.last_mut().expect("the initial version exists");
             version.readers.push(read.operation);
         }
         let lost = self.lost();
@@ -353,10 +353,16 @@ impl Judge<'_> {
         let is_other = |other: &&Read<'_>| {
             other.found.len() <= read.found.len() && !without(&other.found, &read.found).is_empty()
         };
-        let other = self.object.reads.iter().find(is_other).expect("a smaller one is not in it");
+        let other = self
+            .object
+            .reads
+            .iter()
+            .find(is_other)
+            .expect("some smaller read is not a subset of this one");
         let lacks = listed(&without(&other.found, &read.found));
         let text = format!(
-            "{} lacks {lacks}, and {} lacks what the other shows",
+            "{} lacks {lacks}, which {} shows, but that read lacks other elements, so neither \
+             can come first",
             self.name(read.operation),
             self.name(other.operation)
         );

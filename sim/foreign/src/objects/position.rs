@@ -190,9 +190,9 @@ impl<'a> Position<'a> {
 
     /// Undoes the last placement.
     pub fn undo(&mut self) {
-        let Placed { what, changes, sum } = self.path.pop().expect("there is one to take back");
+        let Placed { what, changes, sum } = self.path.pop().expect("there is a placement to undo");
         while self.changes.len() > changes {
-            let (cell, held) = self.changes.pop().expect("there are more");
+            let (cell, held) = self.changes.pop().expect("the placement made more changes");
             self.cells[cell] = held;
         }
         self.sum = sum;

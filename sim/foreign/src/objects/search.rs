@@ -177,7 +177,7 @@ impl<'a> Search<'a> {
                     // Optional operations were tried, and led only to states already visited.
                     self.note_stuck(self.callable[0]);
                 }
-                return Found::Nothing(self.obstacle.expect("one was noted"));
+                return Found::Nothing(self.obstacle.expect("an obstacle was recorded"));
             };
             if steps == 0 {
                 return Found::OutOfSteps;
@@ -202,7 +202,9 @@ impl<'a> Search<'a> {
         self.shared = self.shared.min(placed);
         let next = match detour {
             Some(detour) => Next::Detour(detour),
-            None => Next::One(self.untried.pop().expect("a choice is kept while it has some")),
+            None => {
+                Next::One(self.untried.pop().expect("a choice is kept while it has continuations"))
+            }
         };
         if self.untried.len() == first {
             self.choices.pop();
@@ -270,11 +272,11 @@ impl<'a> Search<'a> {
         let returned = |item: u32| required[item as usize].returned;
         self.untried[first..].sort_by_key(|candidate| match candidate {
             Candidate::Required(item) => Reverse(returned(*item)),
-            Candidate::Optional(_) => unreachable!("they are put off"),
+            Candidate::Optional(_) => unreachable!("optional operations are deferred"),
         });
         if self.untried.len() == first && is_stuck {
             let urgent = self.callable.iter().copied().min_by_key(|item| returned(*item));
-            self.note_stuck(urgent.expect("something is left and must go next"));
+            self.note_stuck(urgent.expect("an unplaced operation is callable"));
         }
     }
 
@@ -321,7 +323,7 @@ impl<'a> Search<'a> {
             let mut left = at.calls.left();
             let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));
             let last = at.path.last().map(|placed| at.operation(placed.what));
-            (item.expect("somebody wants the value"), last)
+            (item.expect("an unplaced operation reads the value"), last)
         });
     }
 

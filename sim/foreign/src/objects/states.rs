@@ -239,7 +239,8 @@ impl<'a> Draft<'a> {
                 match own {
                     Some(Content::Text(own)) if own != found => {
                         return Err(format!(
-                            "it read {found}, though it had itself just read or written {own}"
+                            "it read {found}, although the same transaction had just read or \
+                             written {own}"
                         ));
                     }
                     Some(_) => {}
@@ -400,7 +401,10 @@ fn no_writer(
         ),
         Some(writer) => (
             Rule::IntermediateRead,
-            format!("only {} wrote {value}, and then overwrote it itself", writer.name()),
+            format!(
+                "only {} wrote {value}, and that transaction then overwrote the value",
+                writer.name()
+            ),
         ),
         None => (Rule::UnwrittenValue, format!("no write of {value} was ever invoked")),
     };
@@ -416,8 +420,8 @@ fn violation(machine: &Machine, operations: &[Operation], obstacle: &Obstacle) -
         None => "before anything was written".to_owned(),
     };
     let text = format!(
-        "no order of the operations explains {}: the longest legal order has {} of {} operations, \
-         and this one would come {location}",
+        "no order of the operations explains {}: the longest legal order has {} of {} \
+         operations, and this operation would come {location}",
         operations[blocked].name(),
         obstacle.placed,
         machine.required.len(),

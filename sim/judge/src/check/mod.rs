@@ -94,10 +94,13 @@ pub(crate) fn unabridged(
             let subject = Subject::of(store, &pass, selection);
             for (checker, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker))
             {
-                let mut early = subject.report(*checker).expect("it is about one store");
+                let mut early =
+                    subject.report(*checker).expect("only checkers of one store read the log");
                 early.findings.retain(|finding| !report.findings.contains(finding));
-                report.not_checked =
-                    vec!["the raft log from where --force-new-cluster cut it".to_owned()];
+                report.not_checked = vec![
+                    "the raft log after the point at which --force-new-cluster truncated it"
+                        .to_owned(),
+                ];
                 report.append(early);
             }
         }
@@ -235,11 +238,12 @@ impl<'a> Subject<'a> {
             (Some(External { gap: Some(gap), .. }), _) => unknown(
                 checker,
                 Unknown::RevisionGap,
-                &format!("the answers about keys, because {gap}"),
+                &format!("the responses about keys, because {gap}"),
             ),
             (_, Some(why)) if needs_all_writes(checker) => {
                 let what = format!(
-                    "the answers of a restored cluster: its snapshot's content is not in the record, and {why}"
+                    "the responses of a restored cluster: its snapshot's content is not in the \
+                     record, and {why}"
                 );
                 unknown(checker, Unknown::Snapshot, &what)
             }
@@ -297,7 +301,7 @@ impl<'a> Subject<'a> {
                 flags::check(calls, members, log, &self.health)
             }
             Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App => {
-                unreachable!("{checker:?} is about all stores")
+                unreachable!("{checker:?} checks all stores together")
             }
         }
     }

@@ -67,7 +67,7 @@ pub(super) struct Violation {
 impl Violation {
     /// The violation that one wrong answer is.
     pub fn of(operation: &Operation, wrong: Disagreement) -> Violation {
-        let explanation = format!("{}: {}", operation, wrong.text);
+        let explanation = format!("{operation}: {}", wrong.text);
         Violation { rule: wrong.rule, evidence: Evidence::of(&[operation]), explanation }
     }
 }
@@ -113,7 +113,7 @@ impl Report {
 
     /// Records a finding about one operation. `fact` continues a sentence that begins with it.
     pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
-        let explanation = format!("{} {fact}", operation);
+        let explanation = format!("{operation} {fact}");
         self.find(rule, Evidence::of(&[operation]), explanation);
     }
 

@@ -21,7 +21,7 @@ pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
 pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
-use crate::{Imported, words};
+use crate::Imported;
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.
@@ -125,14 +125,6 @@ impl Operation {
     /// The revision in the header of the reply, if the operation succeeded.
     pub fn revision(&self) -> Option<i64> {
         Some(self.reply()?.header.revision)
-    }
-}
-
-/// Shows the number and the request, as findings cite them: `op 4 (put a = 1)`.
-impl std::fmt::Display for Operation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // A long transaction is truncated, so that it does not bury the rest of the sentence.
-        write!(f, "op {} ({})", self.id.0, words::cut(&words::call(&self.call), 70))
     }
 }
 

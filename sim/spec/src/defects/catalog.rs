@@ -62,8 +62,8 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "15247",
-        what: "a leader that was paused, or whose disk stalled, revokes leases which its successor \
-               keeps (etcd-io/etcd#15247)",
+        what: "a leader that was paused, or whose disk stalled, revokes leases that its successor \
+             has kept alive (etcd-io/etcd#15247)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
         workaround: None,
@@ -86,7 +86,7 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "17529",
-        what: "a starved watch stream skips compacted events (etcd-io/etcd#17529)",
+        what: "a watch whose stream is read slowly skips compacted events (etcd-io/etcd#17529)",
         releases: &[fixed(4, 0, 31), fixed(5, 0, 13)],
         fix: "#17610, #17612",
         workaround: None,
@@ -145,16 +145,16 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "21174",
-        what: "a watch is told several times that its revision is compacted, if more watches are \
-               behind than a member serves at once (etcd-io/etcd#21174)",
+        what: "a watch receives several cancellations for the same compaction, if more watches are \
+             behind than its member serves at once (etcd-io/etcd#21174)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
     },
     Defect {
         name: "21671",
-        what: "a leader that is held up refuses a keep-alive with the status code Unknown \
-               (etcd-io/etcd#21671)",
+        what: "a leader that is delayed refuses a keep-alive with the status code Unknown \
+             (etcd-io/etcd#21671)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
@@ -192,16 +192,16 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "checkpointed-renewal",
-        what: "a keep-alive that races with a checkpoint of its lease promises the whole TTL, but \
-               renews only what the checkpoint saved",
+        what: "a keep-alive that races with a checkpoint of its lease reports the full TTL, but \
+             the lease gets only the remaining TTL that the checkpoint saved",
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
     },
     Defect {
         name: "overtaken-renewal",
-        what: "a keep-alive promises the whole TTL although its lease has expired meanwhile, and \
-               is being revoked",
+        what: "a keep-alive reports the full TTL although its lease has expired meanwhile and is \
+             being revoked",
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
@@ -240,7 +240,7 @@ pub const DEFECTS: &[Defect] = &[
     Defect {
         name: "stale-voters",
         what: "a leader that is slow to apply its log accepts a second change of voters, and \
-               commits entries with a quorum of the voters from before both",
+             commits entries with a quorum of the voters from before both changes",
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
@@ -269,8 +269,8 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "requeued-lock",
-        what: "a lock is granted to a second lease, if that lease's key was deleted and created \
-               again while its call waited",
+        what: "a lock is granted to a second holder, if that holder's key was deleted and created \
+             again while its Lock call waited",
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,

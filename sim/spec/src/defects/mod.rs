@@ -50,7 +50,7 @@ pub enum Workaround {
 impl Defect {
     /// A sentence that gives this defect as the reason for what a run has done.
     pub fn explain(&self, done: &str) -> String {
-        format!("{done}, because of the known defect {}: {}.", self.name, self.what)
+        format!("{done}, because of etcd's known bug {}: {}.", self.name, self.what)
     }
 
     /// Whether it is known to crash with this message and one of these stacks. For a process that

@@ -76,7 +76,7 @@ impl Leases {
 
     /// Undoes the last grant or removal.
     pub fn undo(&mut self) {
-        match self.journal.pop().expect("there is a step to take back") {
+        match self.journal.pop().expect("there is a step to undo") {
             Undo::Remove(id) => {
                 self.live.remove(&id);
             }

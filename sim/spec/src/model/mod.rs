@@ -25,7 +25,7 @@ use detsim_record::{
 };
 use lease::Leases;
 pub use lease::{Lease, TTL_MAX_S};
-pub(crate) use range::{by_target, has_filters, shown, stream_refusal};
+pub(crate) use range::{by_target, shown, stream_refusal};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use store::Change;
 use store::Store;

@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 
 use detsim_record::{Blob, KeyValue, Range, RangeReply, SortOrder, SortTarget};
 
+use crate::requests::has_filters;
+
 /// Compares by the sort target alone.
 pub fn by_target(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
     match target {
@@ -57,16 +59,6 @@ pub fn stream_refusal(range: &Range) -> Option<&'static str> {
         }
         _ => Some("RangeStream does not support custom sort orders"),
     }
-}
-
-/// Whether a range filters its keys by their mod revisions or create revisions.
-pub fn has_filters(range: &Range) -> bool {
-    [
-        range.min_mod_revision,
-        range.max_mod_revision,
-        range.min_create_revision,
-        range.max_create_revision,
-    ] != [0; 4]
 }
 
 fn passes(range: &Range, kv: &KeyValue) -> bool {

@@ -201,7 +201,7 @@ impl Store {
     /// Undoes the last change. Returns the key, the lease that the change gave it, and its restored
     /// lease; 0 means no lease.
     pub fn undo(&mut self) -> (Blob, i64, i64) {
-        let change = self.changes.pop().expect("there is a change to take back");
+        let change = self.changes.pop().expect("there is a change to undo");
         self.revisions.pop();
         let key = change.kv.key;
         let number = self.keys[&key];

@@ -168,7 +168,7 @@ fn an_exit_is_a_crash_unless_it_matches_an_expectation() {
     assert_eq!(record.verdict, Verdict::Crash);
     assert_eq!(
         finding(&record),
-        ("process/unexpected-exit", "n1 exits by itself with code 1: \"cannot go on\"")
+        ("process/unexpected-exit", "n1 exited unexpectedly with code 1: \"cannot go on\"")
     );
     let record = check("expect n1 exits\n", die(101));
     assert_eq!(finding(&record).0, "process/panic");
@@ -402,11 +402,12 @@ fn a_passing_run_reports_its_omissions() {
         assert_eq!(record.verdict, Verdict::Passed, "{:?} {}", record.findings, record.reason);
         record.remarks
     };
-    let untested = "nothing was tested: end the scenario with `check all`, or say what to `expect`";
+    let untested =
+        "nothing was tested: end the scenario with `check all`, or add an `expect` statement";
     let unjudged = "the history was not checked: end the scenario with `check all`";
     assert_eq!(remarks("run 5s\n"), [untested]);
     assert_eq!(remarks("workload register\nrun 1s\nput k v\n"), [unjudged]);
-    assert_eq!(remarks("run 1s\ncheck watch\n"), ["its checkers had nothing to check"]);
+    assert_eq!(remarks("run 1s\ncheck watch\n"), ["the scenario's checkers had nothing to check"]);
     assert_eq!(remarks("put k v\n"), [""; 0]);
     assert_eq!(
         remarks("nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"),

@@ -82,7 +82,7 @@ fn a_member_that_joins_later_excuses_no_earlier_recovery() {
     let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     assert_eq!(record.history.recovery_within(Time::NEVER).as_secs(), 26);
-    assert!(!record.to_json().contains("before the recovery deadline"));
+    assert!(!record.to_json().contains("ms to recover"));
 }
 
 #[test]

@@ -131,7 +131,8 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
             (EventType::Invoke, Some((before, _))) => {
                 let before = done[before].line;
                 return wrong(format!(
-                    "process {process} invokes while its operation of line {before} has not ended"
+                    "process {process} invokes an operation while its operation from line \
+                     {before} has not completed"
                 ));
             }
             (EventType::Invoke, None) => {
@@ -141,7 +142,9 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
             }
             (_, Some((_, Some(began)))) if event.f.as_ref().is_some_and(|it| *it != began) => {
                 let ended = event.f.as_deref().unwrap_or_default();
-                return wrong(format!("process {process} ends `:{ended}` but began `:{began}`"));
+                return wrong(format!(
+                    "process {process} completes `:{ended}`, but had invoked `:{began}`"
+                ));
             }
             (_, Some((index, _))) => index,
             (_, None) if has_invocations => {

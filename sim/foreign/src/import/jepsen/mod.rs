@@ -143,6 +143,6 @@ fn parts(done: &[Done], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Con
         Ok((registers::parts(done, &register)?, initially(Convention::NilMatchesAnything)))
     } else {
         let functions = Vec::from_iter(functions).join(", :");
-        Err((done[0].line, format!("no supported model has all of :{functions}")))
+        Err((done[0].line, format!("no supported model has all of the functions :{functions}")))
     }
 }

@@ -43,7 +43,10 @@ pub(super) fn directory(path: &Path, assumptions: &Assumptions) -> Result<Import
     };
     let operations = read(OPERATIONS)?;
     if operations.is_empty() {
-        return Err(fail(format!("no directory `client-N` in it has an `{OPERATIONS}`")));
+        return Err(fail(format!(
+            "this directory is not a report of etcd's robustness tests: no subdirectory \
+             `client-N` has an `{OPERATIONS}`"
+        )));
     }
     import(&operations, &read(WATCHES)?, assumptions)
 }
@@ -59,8 +62,10 @@ pub(super) fn file(
     if let Some(report) = report
         && files(report, OPERATIONS).is_ok_and(|files| files.len() > 1 && files.contains(&whole))
     {
-        let what =
-            format!("this file has only one client: pass the directory {}", report.display());
+        let what = format!(
+            "this file has the operations of only one client: pass the directory {}",
+            report.display()
+        );
         return Ok(Imported::not_understood(FORMAT, vec![what]));
     }
     import(&[(path.to_owned(), records)], &[], assumptions)

@@ -51,7 +51,7 @@ fn a_broken_edn_history_is_refused_with_its_line() {
     let open = "{:type :invoke, :process 0, :f :read, :value nil}\n";
     assert_eq!(
         error(&format!("{open}{open}")),
-        "history:2: process 0 invokes while its operation of line 1 has not ended"
+        "history:2: process 0 invokes an operation while its operation from line 1 has not completed"
     );
     assert_eq!(
         error(&format!("{open}{{:type :ok, :process 1, :f :read, :value 1}}")),
@@ -339,7 +339,7 @@ fn lines_of_a_log_are_events() {
     assert_eq!(
         explanation(&read("nil")),
         "no order of the operations explains `read nil` (line 7): the longest legal order has 1 of \
-         2 operations, and this one would come after `write 3` (line 2)"
+         2 operations, and this operation would come after `write 3` (line 2)"
     );
     assert!(error("Notes of a meeting\n\n:ok then\n").contains("not in a known history format"));
 }

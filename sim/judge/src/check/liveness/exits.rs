@@ -19,11 +19,11 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
         let (rule, how) =
             match report.is_owed(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at))) {
-                _ if exit.panicked => (Rule::Panic, "panics"),
+                _ if exit.panicked => (Rule::Panic, "panicked"),
                 true if !exit.expected && exit.requested => {
-                    (Rule::UnexpectedExit, "fails while it stops,")
+                    (Rule::UnexpectedExit, "failed during a graceful stop,")
                 }
-                true if !exit.expected => (Rule::UnexpectedExit, "exits by itself"),
+                true if !exit.expected => (Rule::UnexpectedExit, "exited unexpectedly"),
                 _ => continue,
             };
         let name = describe::member(history, exit.member);

@@ -84,7 +84,7 @@ impl<'a> Store<'a> {
         // A cluster that a wiped member has founded is not the source of an imported snapshot.
         let is_founded = !matches!(log.committed[0].command, Command::Imported(_));
         if self.calls.history.imports.contains(&saved) && is_founded {
-            return Err("no cluster of the run has written it");
+            return Err("no cluster of the run has written the snapshot");
         }
         Ok(log)
     }

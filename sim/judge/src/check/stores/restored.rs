@@ -79,7 +79,7 @@ fn inherit(
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }
     if own.is_inferred && own.committed.is_empty() {
-        return Err("its own log is not known".to_owned());
+        return Err("the log of the restored cluster is not known".to_owned());
     }
     let shift = parent.shift + index;
     if old.committed.len() < shift as usize {

@@ -21,11 +21,11 @@ impl Undecoded {
             foreign.map(|it| it.at).min().unwrap_or(Time::NEVER)
         });
         let mut what = format!(
-            "the answers to {}, whose calls cannot be decoded ({why})",
+            "the responses to {}, whose calls cannot be decoded ({why})",
             history.app_name(app)
         );
         if effective != Time::NEVER {
-            what += &format!(", and most other answers from {} on", words::duration(effective.0));
+            what += &format!(", and most other responses from {} on", words::duration(effective.0));
         }
         Some(Undecoded { effective, what })
     }

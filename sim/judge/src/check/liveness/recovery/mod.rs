@@ -41,7 +41,8 @@ pub(in crate::check) fn check(
     if health.quiet_periods().is_empty() {
         OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
         report.not_checked(
-            "recovery: the run did not end with all faults healed and a quorum that must recover",
+            "recovery: the run did not end with all faults healed and a quorum of intact members \
+             running",
         );
     }
     for period in health.quiet_periods() {
@@ -54,8 +55,8 @@ pub(in crate::check) fn check(
             }
             OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
             report.not_checked(format!(
-                "recovery: the run ended {} ms after healing, before the recovery deadline of {} \
-                 ms",
+                "recovery: the run ended {} ms after the faults were healed, but the cluster has \
+                 {} ms to recover",
                 period.until.since(period.healed).as_millis(),
                 within.as_millis()
             ));
@@ -160,8 +161,8 @@ impl Recovery<'_> {
         let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
         if !has_led {
             let text = format!(
-                "no surviving member had a leader between {} ms after healing and the end of the \
-                 fault-free period",
+                "no surviving member had a leader from {} ms after the faults were healed until \
+                 the end of the recovery period",
                 self.within().as_millis()
             );
             report.find(Rule::NoLeader, evidence(), text);
@@ -200,14 +201,18 @@ impl Recovery<'_> {
                 && internals.is_inferred
                 && (told < self.due || furthest(told) <= Some(reached))
             {
-                report.not_checked(format!("recovery: the applied index of {name}, because the member has not reported it recently"));
+                report.not_checked(format!(
+                    "recovery: the applied index of {name}, because the member has not reported \
+                     it recently"
+                ));
                 continue;
             }
             report.count(&[Rule::Lagging], 1);
             if reached < due {
                 let text = format!(
-                    "{name} has applied up to index {reached}; index {due} was committed more than {} ms \
-                     before the end of the fault-free period",
+                    "{name} has applied its log only up to index {reached}, but another member \
+                     had applied index {due} more than {} ms before the end of the recovery \
+                     period",
                     self.within().as_millis()
                 );
                 report.find(Rule::Lagging, Evidence::internal(vec![member], *until), text);

@@ -32,7 +32,8 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
             && excuse(health, unmet).is_none()
     });
     if !hidden.is_empty() {
-        let what = "whether calls that cannot be decoded have caused the errors of other clients";
+        let what =
+            "whether the errors of other clients were caused by calls that cannot be decoded";
         report.unknown(Unknown::UndecodedCalls, what);
     }
     liveness::check(failures, health, report);
@@ -83,10 +84,13 @@ pub(in crate::check) fn report_external(external: &External, health: &Health<'_>
     );
     if let Some((first, text)) = errors.first() {
         let (count, first) = (counted(errors.len(), "requests"), first);
-        report.remark(format!("{count} failed for no known reason; {first} got {text:?}"));
+        report.remark(format!(
+            "{count} failed for no known reason; for example, {first} got {text:?}"
+        ));
     }
     for kind in &external.unanswered {
-        report.unknown(Unknown::NoAnswers, format!("`workload {kind}`: it got no answer"));
+        report
+            .unknown(Unknown::NoAnswers, format!("`workload {kind}`, because it got no response"));
     }
     report.finish()
 }

@@ -23,7 +23,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
             && let (true, Ok(since)) = (is_refused, since)
         {
             let fact = format!(
-                "on {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
+                "was refused with {UNHEALTHY:?} by {}, although that leader had been connected \
+                 to a majority for {} ms",
                 describe::member(history, operation.member),
                 operation.invoked.since(since).as_millis()
             );

@@ -33,8 +33,8 @@ pub(in crate::check) fn check(
     observers::check(history, health, &mut report);
     if !history.apps.is_empty() {
         report.not_checked(
-            "how soon applications get answers and events: they set their own deadlines, and read \
-             at their own pace",
+            "how soon applications get responses and events: they set their own deadlines, and \
+             read at their own pace",
         );
     }
     let mut late = Vec::new();
@@ -43,7 +43,7 @@ pub(in crate::check) fn check(
         let from = operation.invoked;
         let until = operation.completed.min(history.ended);
         if until > from.after(allowed) {
-            let fact = format!("has had no answer for {} ms", until.since(from).as_millis());
+            let fact = format!("has had no response for {} ms", until.since(from).as_millis());
             let grace = allowed - health.bounds.round();
             late.push(Unmet {
                 rule: Rule::Hangs,
@@ -80,18 +80,18 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         let call = &operation.call;
         let (is_justified, what) = match &operation.outcome {
             Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
-                (takes_space(call), "for lack of space, though it needs no space")
+                (takes_space(call), "for lack of space, although it needs no space")
             }
             Some(Outcome::Fail(text)) if text == TOO_LARGE => (
                 health.bounds.may_be_too_large(call),
-                "as too large, though it is below the size limit",
+                "as too large, although it is below the size limit",
             ),
             _ => continue,
         };
         report.count(&[Rule::FalseRefusal], 1);
         if !is_justified {
             let member = describe::member(history, operation.member);
-            let fact = format!("on {member} is refused {what}");
+            let fact = format!("was refused by {member} {what}");
             report.blame(Rule::FalseRefusal, operation, fact);
         }
     }

@@ -54,8 +54,10 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 report.count(&[Rule::Unobserved], 1);
                 continue;
             }
-            let fact =
-                format!("has not been notified of {}, which the same member has acknowledged", by);
+            let fact = format!(
+                "has not been notified of {by}, although the same member has acknowledged that \
+                 proclamation"
+            );
             let unmet = Unmet {
                 rule: Rule::Unobserved,
                 operation,

@@ -49,7 +49,7 @@ pub(super) fn check(
         if report.is_owed(Rule::NoSuccessor, exemption) && !has_successor {
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
-                 transferring leadership, though all voters followed it",
+                 transferring leadership, although all voters followed it",
                 describe::member(history, member),
                 ended.since(requested).as_millis()
             );

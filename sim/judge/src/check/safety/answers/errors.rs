@@ -39,12 +39,15 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         let bounds = &known.health.bounds;
         require!(
             bounds.may_be_too_large(&operation.call) || !bounds.connection_busy().is_zero(),
-            "all messages are small"
+            "no request or response of the run was that large"
         );
     } else if text.starts_with("unknown method") || text == UNHEALTHY_FOR_NO_REASON {
         let minor = known.history.process_of(operation).and_then(|it| it.minor());
         let since = if matches!(operation.call, Call::Range(_)) { 7 } else { 5 };
-        require!(minor.is_some_and(|it| it < since), "only releases before 3.{since} answer so");
+        require!(
+            minor.is_some_and(|it| it < since),
+            "only releases before 3.{since} return that error"
+        );
     } else if text == "election: no leader" {
         return waits::has_no_leader(known, operation, operation.completed);
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
@@ -142,7 +145,7 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
             || age.as_secs() + 1 >= history.settings.auth_token_ttl_s
             || may_lose_tokens(known, operation.member, (login.invoked, operation.completed))
             || may_lack_token(history, operation),
-        "the token of op {} was neither old nor revoked",
+        "the token from op {} had neither expired nor been revoked",
         login.id.0
     );
     Ok(())
@@ -186,14 +189,14 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
     match refusal {
         Refusal::Compacted => require!(
             needed <= compacted && operation.call != Call::HashKv { revision: 0 },
-            "the revision that it needed was not compacted"
+            "the revision that the request needed was not compacted"
         ),
         Refusal::TooManyOps => require!(
             known.history.process_of(operation).is_none_or(|it| it.settings.max_txn_ops < 2),
-            "its transactions are short"
+            "the transactions of that service are below --max-txn-ops"
         ),
         Refusal::FutureRevision => {
-            require!(needed > floor.max(1), "the member had reached revision {floor}")
+            require!(needed > floor.max(1), "the member had already reached revision {floor}")
         }
         _ => {}
     }

@@ -39,7 +39,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         &Body::Status { leader, raft_index, raft_applied_index, is_learner } => {
             require!(
                 !is_learner || known.may_be_learner(operation),
-                "it says that the member is a learner, but it was not added as one"
+                "the response says that the member is a learner, but the member was not added as \
+                 a learner"
             );
             indexes(known, operation, raft_index, raft_applied_index)?;
             named_leader(known, operation, leader)
@@ -52,7 +53,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         Body::Downgrade { version } => {
             require!(
                 Release::minor_of(version).is_some(),
-                "{version:?} is no version of a cluster"
+                "{version:?} is not a valid cluster version"
             );
             Ok(())
         }
@@ -60,12 +61,12 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         Body::Snapshot { size_bytes: _, version, revision, index } => {
             require!(
                 version.is_empty() || Release::minor_of(version).is_some(),
-                "{version:?} is no version of a database"
+                "{version:?} is not a valid storage version"
             );
             snapshot(known, operation, *revision, *index)
         }
         Body::Authenticated { token } => {
-            require!(!token.is_empty(), "its token is empty");
+            require!(!token.is_empty(), "the response has an empty token");
             Ok(())
         }
         // `authorization` and `log` have these.
@@ -115,17 +116,17 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     }
     require!(
         cluster_id != 0 && member_id != 0 && raft_term != 0,
-        "its header lacks the cluster ID, the member ID or the term"
+        "the response's header lacks the cluster ID, the member ID or the term"
     );
     require!(
         known.may_be(operation.member, (cluster_id, member_id)),
-        "its header names member {member_id:x} of cluster {cluster_id:x}, which its server has \
-         never been"
+        "the response's header names member {member_id:x} of cluster {cluster_id:x}, but that \
+         server has never had these IDs"
     );
     if let Some(term) = known.term_by(operation.completed) {
         require!(
             raft_term <= term,
-            "its header has term {raft_term}, but no member was beyond term {term}"
+            "the response's header has term {raft_term}, but no member had a term above {term}"
         );
     }
     match reply.body {
@@ -144,7 +145,8 @@ pub(super) fn revision(known: &Known<'_>, operation: &Operation, shown: i64) -> 
     let floor = known.floors.before(operation).revision;
     require!(
         floor <= shown,
-        "its header has revision {shown}, but the member had already returned {floor}"
+        "the response's header has revision {shown}, but the member had already returned \
+         revision {floor}"
     );
     exists(known, operation, shown)
 }
@@ -153,7 +155,7 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
     let since = known.timeline.map(|timeline| timeline.earliest_time(revision));
     require!(
         since.is_none_or(|it| it.is_some_and(|it| it <= operation.completed)),
-        "it shows revision {revision}, which did not exist then"
+        "the response has revision {revision}, which did not exist at that time"
     );
     Ok(())
 }
@@ -165,12 +167,13 @@ fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fi
         |observation: &Observation| (observation.kv.create_revision, observation.kv.mod_revision);
     require!(
         all.is_sorted_by(|one, next| position(one) < position(next)),
-        "it shows a leader or a value that is no newer than the one before"
+        "the observer received a leader or a value that is not newer than the previous one"
     );
     all.iter().try_for_each(|Observation { at: _, revision, kv }| {
         require!(
             kv.mod_revision <= *revision,
-            "it shows a key of revision {} at revision {revision}",
+            "the observer received a key of revision {} in a response with the older revision \
+             {revision}",
             kv.mod_revision
         );
         exists(known, operation, *revision).and(pair(known, kv))
@@ -181,7 +184,7 @@ fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
     let timeline = known.timeline.filter(|it| it.is_certain_at(kv.mod_revision));
     require!(
         timeline.is_none_or(|it| it.get_at(&kv.key, kv.mod_revision) == Some(kv)),
-        "it shows {}, which never existed",
+        "the response has {}, which never existed",
         describe::key_value(kv)
     );
     Ok(())
@@ -194,7 +197,7 @@ fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> F
     else {
         return Ok(());
     };
-    require!(id == asked, "it is about lease {id}");
+    require!(id == asked, "the response is about another lease, with the ID {id}");
     require!(
         granted_s == 0 || known.may_have_ttl(id, granted_s, operation),
         "lease {id} was never granted with a TTL of {granted_s} s"
@@ -207,12 +210,12 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     if known.log.is_some() {
         return Ok(());
     }
-    require!(are_distinct(ids), "it lists a lease twice");
+    require!(are_distinct(ids), "the response lists a lease twice");
     let current_at = known.floors.before(operation).current_at;
     for &id in ids {
         require!(
             known.granted_ttls(id, operation).next().is_some(),
-            "it lists lease {id}, which was never granted"
+            "the response lists lease {id}, which was never granted"
         );
         let (grants, revokes): (Vec<_>, Vec<_>) = known
             .of_lease(id, operation)
@@ -224,7 +227,7 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
         };
         require!(
             !revokes.iter().any(is_final),
-            "it lists lease {id}, although the member had applied its revocation"
+            "the response lists lease {id}, although the member had applied its revocation"
         );
     }
     Ok(())
@@ -243,7 +246,8 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
     let least = least.saturating_sub(1).max(floor.applied_index).max(1);
     require!(
         (least..=most).contains(&applied),
-        "its applied index is {applied}, but was at least {least} and at most {most}"
+        "the response has applied index {applied}, but the member's applied index was at least \
+         {least} and at most {most}"
     );
     // The recorded log lacks what is committed, and not yet applied by any member.
     let (least, most) = (
@@ -252,7 +256,8 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
     );
     require!(
         (least..=most).contains(&commit),
-        "its commit index is {commit}, but was at least {least} and at most {most}"
+        "the response has commit index {commit}, but the member's commit index was at least \
+         {least} and at most {most}"
     );
     Ok(())
 }
@@ -263,7 +268,7 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
     match asked {
         _ if hashed == 0 && minor.is_some_and(|it| it < 6 || it == 6 && asked == 0) => {}
         0 => revision(known, operation, hashed)?,
-        _ => require!(hashed == asked, "it has hashed revision {hashed}"),
+        _ => require!(hashed == asked, "the response has the hash of another revision, {hashed}"),
     }
     // A compaction keeps the hash of its own revision, with the compact revision before it.
     let is_fresh =
@@ -271,7 +276,8 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
     let floor = known.floors.before(operation).compact_revision;
     require!(
         !is_fresh || floor <= compacted.max(0),
-        "its compact revision is {compacted}, but the member had compacted {floor}"
+        "the response has compact revision {compacted}, but the member had already compacted \
+         revision {floor}"
     );
     let has_happened = known.timeline.is_none_or(|timeline| {
         compacted <= timeline.compact_revision_by(operation.completed)
@@ -279,7 +285,7 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
     });
     require!(
         compacted >= -1 && has_happened,
-        "its compact revision is {compacted}, but there was no such compaction"
+        "the response has compact revision {compacted}, but there was no such compaction"
     );
     Ok(())
 }
@@ -288,17 +294,23 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
 fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fit {
     match &operation.call {
         Call::AlarmRaise(own) => {
-            require!(listed == [*own], "it does not return the alarm that it has raised")
+            require!(
+                listed == [*own],
+                "the response does not list exactly the alarm that the request raised"
+            )
         }
         Call::AlarmDisarm(own) => {
-            require!(listed.is_empty() || listed == [*own], "it returns another alarm")
+            require!(
+                listed.is_empty() || listed == [*own],
+                "the response lists an alarm that the request did not disarm"
+            )
         }
         _ => {}
     }
     for AlarmEntry { member: _, alarm } in listed {
         require!(
             may_have_alarm(known, operation, *alarm),
-            "the alarm {} was never raised, or has been disarmed",
+            "the response lists the alarm {}, which was never raised or has been disarmed",
             alarm.name()
         );
     }
@@ -309,7 +321,7 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
         require!(
             listed.contains(&alarm)
                 || known.may_follow(operation, |it| *it == Call::AlarmDisarm(alarm)),
-            "it lacks the alarm of op {}",
+            "the response lacks the alarm that op {} raised",
             raise.id.0
         );
     }
@@ -326,7 +338,8 @@ fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64)
             .then(|| log.effect(log.inherited() + index).revision);
         require!(
             logged == Some(revision),
-            "it has revision {revision} at index {index}, which the log contradicts"
+            "the snapshot has revision {revision} at index {index}, which contradicts the raft \
+             log"
         );
     }
     exists(known, operation, revision)
@@ -341,11 +354,11 @@ fn acquired(
     let call = requested(operation);
     require!(
         call.and_then(|it| it.contender()).is_some_and(|it| it.key() == *key),
-        "{key:?} is not its contender's key"
+        "the response has the key {key:?}, which is not the caller's key"
     );
     require!(
         create_revision.is_some() == matches!(call, Some(ConcurrencyCall::Campaign { .. })),
-        "only a campaign's response has a revision"
+        "a response to Campaign must have a create revision, and a response to Lock must not"
     );
     let Some(created) = create_revision else { return Ok(()) };
     let timeline = known.timeline.filter(|it| it.is_certain_at(created));
@@ -367,12 +380,12 @@ fn time_to_live(
     let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
     require!(
         keys.is_empty() || lists && granted_ttl_s != 0,
-        "it lists keys, although none were asked for or the lease is gone"
+        "the response lists keys, although the request asked for none or the lease is gone"
     );
-    require!(are_distinct(keys), "it lists a key twice");
+    require!(are_distinct(keys), "the response lists a key twice");
     require!(
         granted_ttl_s != 0 || ttl_s == -1,
-        "it gives a TTL of {ttl_s} s to a lease that is gone"
+        "the response has a TTL of {ttl_s} s for a lease that is gone, instead of -1"
     );
     if lists && ttl_s > 0 && known.log.is_none() {
         attached(known, operation, id, keys)?;
@@ -394,7 +407,7 @@ fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) ->
                 || next
                     .is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(during.1))
                 || known.health.excuse(operation.member, Needs::Quorum, during).is_some(),
-            "it lacks the key {key:?}"
+            "the response lacks the key {key:?}, which is attached to the lease"
         );
     }
     Ok(())

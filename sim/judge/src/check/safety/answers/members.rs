@@ -25,22 +25,26 @@ pub(super) fn member_list(
         (&Call::MemberPromote { id }, _) => find(id).is_some_and(|it| !it.is_learner),
         _ => true,
     };
-    require!(has_effect, "its members do not show the change that was asked for");
+    require!(has_effect, "the members in the response do not show the requested change");
     require!(
         !members.is_empty() && are_distinct(members.iter().map(|it| it.id)),
-        "it lists no member, or one twice"
+        "the response lists no member, or lists a member twice"
     );
     for MemberEntry { id, name, peer_urls, client_urls: _, is_learner } in members {
-        require!(name.is_empty() || known.may_be_named(name), "no server has the name {name:?}");
-        require!(!peer_urls.is_empty(), "member {id:x} has no peer URL");
+        require!(
+            name.is_empty() || known.may_be_named(name),
+            "the response lists a member named {name:?}, but no server has that name"
+        );
+        require!(!peer_urls.is_empty(), "the response lists member {id:x} without a peer URL");
         require!(
             !is_learner || known.may_have_learner(operation),
-            "it lists a learner, but none was added"
+            "the response lists a learner, but no learner was added"
         );
     }
     require!(
         known.founders().is_none_or(|it| it.len() == members.len()),
-        "it lists more or fewer members than have founded the cluster"
+        "the response lists more or fewer members than --initial-cluster, although the \
+         membership never changed"
     );
     if let Some(Body::Members { members: first, .. }) = known.first_list.and_then(|it| it.body())
         && known.has_fixed_members
@@ -50,11 +54,12 @@ pub(super) fn member_list(
         };
         require!(
             first.len() == members.len() && first.iter().all(is_kept),
-            "its members differ from those of the first list, but nobody has changed them"
+            "the members in the response differ from those in the run's first member list, \
+             although the membership never changed"
         );
         require!(
             known.identities.iter().flatten().all(|id| find(*id).is_some()),
-            "it lacks a member that has answered"
+            "the response lacks a member that has served requests"
         );
     }
     Ok(())
@@ -77,7 +82,11 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
         }
         None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
     };
-    require!(fits, "it names {leader:x} as the leader, which the member did not follow then");
+    require!(
+        fits,
+        "the response names {leader:x} as the leader, but the member did not follow that leader \
+         at the time"
+    );
     if roles.is_empty() && leader != 0 { same_leader(known, operation, leader) } else { Ok(()) }
 }
 
@@ -87,7 +96,7 @@ pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     require!(
         all.is_empty()
             || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
-        "member {target:x} has not become the leader"
+        "the transfer succeeded, but member {target:x} has not become the leader"
     );
     Ok(())
 }
@@ -108,7 +117,8 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
         };
         require!(
             named == leader || is_excused(last) || is_excused(operation),
-            "it names {leader:x} as the leader, but op {} names {named:x} in the same term",
+            "the response names {leader:x} as the leader, but the response to op {} names \
+             {named:x} in the same term",
             last.id.0
         );
     }
@@ -121,7 +131,8 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
             target == leader
                 || known.history.facts().disturbances().any(|at| at <= operation.completed)
                 || !before.any(|it| it.precedes(transfer) && term(it) == term(operation)),
-            "it has the leader and the term from before the transfer of op {}",
+            "the response still has the leader and the term from before op {} transferred the \
+             leadership",
             transfer.id.0
         );
     }

@@ -53,7 +53,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             let fit = if applies {
                 errors::check(known, operation, text)
             } else {
-                Err("etcd never gives that error to such a request".to_owned())
+                Err("etcd never returns that error for such a request".to_owned())
             };
             judge(
                 Rule::FalseError,
@@ -66,7 +66,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             judge(
                 Rule::FalseError,
                 operation,
-                fit.map_err(|why| format!("it waited in vain, but {why}")),
+                fit.map_err(|why| format!("it timed out while it waited, but {why}")),
             );
         }
     }

@@ -38,9 +38,9 @@ pub(super) fn check(history: &History, report: &mut Report) {
             if let Some(((_, token), (shown, by))) = own.find(|(_, (shown, _))| revision <= *shown)
             {
                 let text = format!(
-                    "the answer to {} implies that the contender of revision {token} was gone by \
-                     revision {revision}, but {} shows it at revision {shown}",
-                    operation, by
+                    "the response to {operation} implies that the contender whose key was \
+                     created at revision {token} was gone by revision {revision}, but {by} shows \
+                     that key at revision {shown}"
                 );
                 report.find(Rule::WrongOwner, Evidence::of(&[by, operation]), text);
             }

@@ -57,7 +57,7 @@ impl<'a> Waits<'a> {
             self.known.log.is_none()
                 || model.get_at(&key, first).is_some()
                 || model.changes_in(Span::One(&key), first, i64::MAX).next().is_some(),
-            "its key {key:?} was never created"
+            "the caller's key {key:?} was never created"
         );
         let entrants = self.entrants.get_or_init(|| Entrants::of(self.known.history));
         let name = &contender.name;
@@ -67,7 +67,7 @@ impl<'a> Waits<'a> {
                 || entrants.is_first(operation, &key);
             require!(
                 !is_own || last < turn || !timeline.is_certain_at(turn),
-                "its key {key:?} had been the oldest since revision {turn}"
+                "the caller's key {key:?} had been first in the queue since revision {turn}"
             );
         }
         Ok(())
@@ -114,7 +114,7 @@ pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Tim
             known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
         require!(
             may_expire || deleted.is_some_and(|at| at <= until),
-            "{:?} led the election all the time",
+            "the election had the leader {:?} for the whole time",
             leader.key
         );
     }

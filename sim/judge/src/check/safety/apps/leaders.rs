@@ -47,7 +47,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
                     request.verb, request.object
                 );
                 // Runs are grouped by the text of a warning, so it has no details.
-                let warning = "a copy wrote before it noticed that it had lost its Lease";
+                let warning = "a replica of the controller wrote before it noticed that it had lost its \
+                     Lease";
                 report.find(
                     rule,
                     evidence(&[app], at),

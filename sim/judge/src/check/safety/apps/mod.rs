@@ -146,7 +146,8 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
                 (
                     Rule::PausedHolder,
                     format!(
-                        "a paused process still claims \"{name}\" when another has it, so its work needs a fencing token"
+                        "a paused process still claims \"{name}\" after another process has \
+                         acquired it, so its work needs a fencing token"
                     ),
                 )
             }

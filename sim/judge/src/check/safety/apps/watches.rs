@@ -46,8 +46,10 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
         let violation = gap.violation(model);
         if matches!(violation, Some((Rule::WatchGap, _))) && was_reading(history, app, next, exited)
         {
-            report
-                .not_checked("a resumed watch whose process ended while it tried to read the keys");
+            report.not_checked(
+                "a resumed watch, because its process ended while it was still trying to read \
+                 the keys again",
+            );
         } else if let Some((rule, how)) = violation {
             let (name, key) = (history.app_name(app), words::blob(&broken.request.key));
             report.find(
@@ -97,17 +99,18 @@ impl Gap<'_> {
             None if self.reads().filter(|it| it.1 > broken.position()).any(overlaps) => {
                 return None;
             }
-            _ if next.request.start_revision <= 0 => "from the present",
+            _ if next.request.start_revision <= 0 => "from the current revision",
             _ if broken.is_compacted() => "after the compacted revisions",
             None if is_chosen => return None,
-            Some(_) if is_chosen => "at the revision of another answer",
-            None => "at a later revision than it had reached",
+            Some(_) if is_chosen => "at a revision that it took from another response",
+            None => "at a later revision than the previous watch had reached",
             Some(Change { kv, .. }) => {
                 let (first, key, revision) = (next.first, words::blob(&kv.key), kv.mod_revision);
                 return Some((
                     Rule::SkippedEvents,
                     format!(
-                        "at revision {first}, and never learns that {key} changed at revision {revision}"
+                        "at revision {first}, and never learns that {key} changed at revision \
+                         {revision}"
                     ),
                 ));
             }

@@ -57,11 +57,11 @@ impl<'a> Authorization<'a> {
         let last = earlier.iter().rposition(|phase| phase.states.iter().any(|it| holds(&it.users)));
         let change = last.and_then(|last| self.phases.get(last + 1)?.after);
         let change = change.map(|op| self.history.operation(op));
-        let mut why = change.map_or(String::new(), |it| format!(", since {}", it));
+        let mut why = change.map_or(String::new(), |it| format!(", after the change {it}"));
         let others: Vec<String> = self.contradicting(case);
         if !others.is_empty() {
             why += &format!(
-                "; the same caller gets the opposite answer from {}",
+                "; the same caller gets the opposite result from {}",
                 others.join(" and ")
             );
         }

@@ -76,8 +76,8 @@ pub(in crate::check) fn check(
         report.unknown(
             Unknown::Users,
             format!(
-                "permissions from {at} ms on: too many changes of users or roles are concurrent or \
-             have unknown outcomes"
+                "permissions from {at} ms on: too many changes of users or roles are concurrent \
+                 or have unknown outcomes"
             ),
         );
     }
@@ -240,7 +240,7 @@ impl<'a> Authorization<'a> {
                 let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
                 self.verify(
                     case,
-                    (Rule::Denied, "was denied, although it may do anything"),
+                    (Rule::Denied, "was denied, although root may do anything"),
                     &holds,
                     report,
                 );
@@ -251,7 +251,7 @@ impl<'a> Authorization<'a> {
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 self.verify(
                     Case { from: self.known_by(operation).min(from), ..case },
-                    (Rule::Denied, "was refused for lack of a user"),
+                    (Rule::Denied, "was refused because the request named no user"),
                     &holds,
                     report,
                 );
@@ -269,8 +269,8 @@ impl<'a> Authorization<'a> {
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
         if report.is_owed(Rule::Outdated, exemption) && !is_certain {
-            let what =
-                "was refused for an old auth store revision, though no user or role had changed";
+            let what = "was refused because the revision of the auth store is old, although no user or \
+                 role had changed";
             case.find(Rule::Outdated, what, None, report);
         }
     }
@@ -282,7 +282,8 @@ impl<'a> Authorization<'a> {
         if is_dated(&case.operation.call) && !states.any(is_open) {
             report.count(&[Rule::LoggedOut], 1);
             if self.is_logged_out(case.operation, case.ended) {
-                let what = "was served although its password changed after login";
+                let what = "was served with a token from before the user was deleted or got a new \
+                     password";
                 case.find(Rule::LoggedOut, what, None, report);
             }
         }

@@ -37,7 +37,7 @@ pub(super) fn of<'a>(
             })
         }
         (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
-            claim(Rule::Denied, "was refused with the right password", |users| {
+            claim(Rule::Denied, "was refused despite having the right password", |users| {
                 !users.accepts(user, password)
             })
         }
@@ -69,7 +69,11 @@ pub(super) fn of<'a>(
                 users.refusal(call).is_none()
                     && users.listing(call, minor).is_none_or(|listed| listed == body)
             };
-            claim(Rule::WrongAuthReply, "got a response that contradicts the auth state", holds)
+            claim(
+                Rule::WrongAuthReply,
+                "got a response that contradicts the current users and roles",
+                holds,
+            )
         }
         _ => None,
     }

@@ -282,7 +282,7 @@ fn a_finding_names_the_change_and_the_members_that_answer_otherwise() {
     script.fail(denied, 63, DENIED);
     let [finding] = &check(&script.history).findings[..] else { panic!() };
     assert!(
-        finding.explanation.ends_with("gets the opposite answer from n3"),
+        finding.explanation.ends_with("gets the opposite result from n3"),
         "{}",
         finding.explanation
     );

@@ -78,7 +78,10 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     }
     let floor = server.floor(call);
     if view.before < view.after && revision <= floor {
-        let text = format!("it wrote revision {revision}, after revision {floor} was acknowledged");
+        let text = format!(
+            "it wrote revision {revision}, although revision {floor} had already been \
+             acknowledged"
+        );
         return Err((Rule::WrongRevision, text, floor));
     }
     for compare in taken.held {
@@ -137,11 +140,11 @@ impl<'a> View<'a> {
             Some(known) if known.is_delete == is_delete && is_consistent_with(&known.kv, &kv) => {
                 return Ok(());
             }
-            Some(known) => format!("that revision was {known}"),
+            Some(known) => format!("the change at that revision was {known}"),
         };
         Err((
             rule,
-            format!("it reports {}, but {instead}", describe::change(&kv, is_delete)),
+            format!("the response reports {}, but {instead}", describe::change(&kv, is_delete)),
             revision,
         ))
     }
@@ -151,7 +154,10 @@ impl<'a> View<'a> {
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
             return Err((
                 Rule::WrongReply,
-                format!("it shows {:?}, which was not asked for", kv.key),
+                format!(
+                    "the response has the key {:?}, which is outside the requested range",
+                    kv.key
+                ),
                 0,
             ));
         }
@@ -174,8 +180,10 @@ impl<'a> View<'a> {
     fn shows(&self, key: &Blob, modified: i64) -> Result<(), Wrong> {
         let View { server, before, after } = *self;
         if modified > after {
-            let text =
-                format!("it shows {key:?} as of revision {modified} in the state of {after}");
+            let text = format!(
+                "the response shows {key:?} as modified at revision {modified}, although it is a \
+                 read at revision {after}"
+            );
             return Err((Rule::WrongReply, text, modified));
         }
         let Some(last) = server.timeline.model.change_at(key, before) else { return Ok(()) };
@@ -190,7 +198,7 @@ impl<'a> View<'a> {
             1.. if modified < last.kv.mod_revision => format!("as of revision {modified}"),
             _ => return Ok(()),
         };
-        let text = format!("it shows {key:?} {shown}, after {last}");
+        let text = format!("the response shows {key:?} {shown}, although it comes after {last}");
         Err((Rule::StaleRead, text, last.kv.mod_revision))
     }
 }

@@ -52,7 +52,7 @@ pub(in crate::check) fn check(
     let mut report = Report::new(Checker::App);
     let name = describe::member(history, store.host);
     if store.has_later_answers {
-        let what = format!("what {name} answered after its cluster's data was replaced");
+        let what = format!("the responses of {name} after the data of its cluster was replaced");
         report.unknown(Unknown::ReplacedUpstream, what);
     }
     let cluster = cluster.filter(|timeline| timeline.basis != Basis::Log);
@@ -95,7 +95,7 @@ pub(in crate::check) fn check(
     );
     report.checked(&rules, events, &format!("events of {name}, against {basis}"));
     report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
-    report.not_checked(format!("the errors of {name}, and its answers that are not about keys"));
+    report.not_checked(format!("the errors of {name}, and its responses that are not about keys"));
     if !server.is_complete(i64::MAX) {
         report.not_checked(format!(
             "the versions, create revisions, leases, counts and order of the keys that {name} \
@@ -169,10 +169,13 @@ impl Server<'_> {
         let caller = caller.map_or("a client", |app| self.history.app_name(app));
         let mut power_losses = self.history.facts().processes.lost_power(call.member);
         let fact = match has_forgotten && power_losses.any(|it| it < at) {
-            true => format!("{fact}. Its disk has lost what was not synced, as ext4 may"),
+            true => format!(
+                "{fact}. The server's disk lost the data that was not synced when the power \
+                 failed, as ext4 may"
+            ),
             false => fact,
         };
-        let text = format!("{} of {caller} to {}: {fact}", call, members[call.member.0].0);
+        let text = format!("{call} of {caller} to {}: {fact}", members[call.member.0].0);
         let cited = Vec::from_iter(cause.iter().chain([&call]));
         let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
         report.find(if has_forgotten { Rule::LostWrite } else { rule }, evidence, text);

@@ -60,7 +60,10 @@ pub(super) fn check(
     report.count(&[Rule::Undelivered], 1);
     let owed =
         state.first_undelivered(server.floor(&Operation { invoked: since, ..call.clone() }))?;
-    Some((until, (Rule::Undelivered, format!("it never received {owed}"), owed.kv.mod_revision)))
+    Some((
+        until,
+        (Rule::Undelivered, format!("the watch never received {owed}"), owed.kv.mod_revision),
+    ))
 }
 
 /// Since when there has been no fault, and all that a server may depend on has run: every member,

@@ -107,12 +107,10 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
         let identity = (header.cluster_id, header.member_id);
         if (before.cluster_id, before.member_id) != identity {
             let text = format!(
-                "{} was answered by member {:x} of cluster {:x}, but {} by member {:x} of cluster \
-                 {:x}; both were sent to {}",
-                first,
+                "{first} was answered by member {:x} of cluster {:x}, but {operation} by member \
+                 {:x} of cluster {:x}; both were sent to {}",
                 before.member_id,
                 before.cluster_id,
-                operation,
                 header.member_id,
                 header.cluster_id,
                 describe::member(history, member)
@@ -125,12 +123,11 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
             owners.insert(identity, (member, operation));
         } else if owner != member {
             let text = format!(
-                "{} and {} both say that they are member {:x}, in their answers to {} and {}",
+                "{} and {} both say that they are member {:x}, in their responses to {by} and \
+                 {operation}",
                 describe::member(history, owner),
                 describe::member(history, member),
-                header.member_id,
-                by,
-                operation
+                header.member_id
             );
             report.find(Rule::SharedIdentity, Evidence::of(&[by, operation]), text);
         }
@@ -149,10 +146,9 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
                 continue;
             };
             let text = format!(
-                "{} went back from {field} {from}, in its answer to {}, to {to}, in its answer to {}",
-                describe::member(history, later.member),
-                earlier,
-                later
+                "{} went back from {field} {from}, in its response to {earlier}, to {to}, in its \
+                 response to {later}",
+                describe::member(history, later.member)
             );
             report.find(rule, Evidence::of(&[earlier, later]), text);
         }

@@ -31,7 +31,7 @@ pub(super) fn check(
         life.signs.iter().for_each(|sign| check_sign(life, sign, health, report));
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
-    let sign = LeaseObservation { operation, what: "lists it" };
+    let sign = LeaseObservation { operation, what: "still lists the lease" };
     for life in lives.iter().filter(|life| {
         life.until == Time::NEVER
             && life.renewals[0].completed <= from
@@ -58,7 +58,7 @@ fn check_sign(
         return report.count(&[Rule::ExpiredLate], 1);
     }
     let fact = format!(
-        "comes {} ms after the last renewal of lease {} with a TTL of {} s, yet it {what}",
+        "{what}, although it was sent {} ms after the last renewal of lease {}, whose TTL is {} s",
         operation.invoked.since(from).as_millis(),
         life.id,
         life.ttl.as_secs()

@@ -178,12 +178,12 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
         Some(Outcome::Ok(reply)) => match reply.body {
             Body::LeaseKeepAlive { ttl_s: 0, .. } => about.ends.push(End {
                 operation,
-                what: "found nothing to renew",
+                what: "found no lease to renew",
                 is_definite: true,
             }),
             _ => {
                 about.renewals.push(operation);
-                about.signs.push(LeaseObservation { operation, what: "renewed it" });
+                about.signs.push(LeaseObservation { operation, what: "renewed the lease" });
             }
         },
         Some(Outcome::Fail(text)) if text == REFUSED => {}
@@ -199,19 +199,19 @@ fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
             what: "says that the lease is gone",
             is_definite: false,
         }),
-        _ => about.signs.push(LeaseObservation { operation, what: "reports its TTL" }),
+        _ => about.signs.push(LeaseObservation { operation, what: "reports a TTL for the lease" }),
     }
 }
 
 fn revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     match completion(operation) {
         Completion::Refused(Refusal::LeaseNotFound) => {
-            let what = "found nothing to revoke";
+            let what = "found no lease to revoke";
             about.ends.push(End { operation, what, is_definite: true });
         }
         Completion::Answered(_) => {
             about.revokes.push(operation);
-            about.ends.push(End { operation, what: "revoked it", is_definite: true });
+            about.ends.push(End { operation, what: "revoked the lease", is_definite: true });
         }
         Completion::Unknown => about.revokes.push(operation),
         Completion::Refused(_) | Completion::Failed => {}
@@ -237,11 +237,12 @@ fn used(operation: &Operation) -> Vec<(i64, LeaseObservation<'_>)> {
     for step in reply.into_iter().flat_map(|reply| taken(&operation.call, reply).steps) {
         match step {
             Step::Put { put, .. } => {
-                let what = "attached a key to it";
+                let what = "attached a key to the lease";
                 signs.push((put.lease, LeaseObservation { operation, what }));
             }
             Step::Range { range, reply } if range.revision == 0 => {
-                let sign = LeaseObservation { operation, what: "shows a key attached to it" };
+                let sign =
+                    LeaseObservation { operation, what: "shows a key attached to the lease" };
                 signs.extend(reply.kvs.iter().map(|kv| (kv.lease, sign)));
             }
             _ => {}

@@ -35,7 +35,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
             {
                 life.ends.push(End {
                     operation: list,
-                    what: "does not list it",
+                    what: "does not list the lease",
                     is_definite: false,
                 });
             } else {

@@ -64,11 +64,10 @@ impl Logged<'_> {
         // A client may have seen the same expiry.
         if !life.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
-                "entry {} revokes lease {} as expired, though {} had given it a TTL of {} s, or did \
-                 so later",
+                "log entry {} revokes lease {} as expired, although {last} promised the lease a \
+                 TTL of {} s that had not run out by then",
                 entry.index,
                 life.id,
-                last,
                 life.ttl.as_secs()
             );
             report.find(
@@ -95,12 +94,12 @@ impl Logged<'_> {
             None => return,
         };
         let text = format!(
-            "entry {} saves a remaining TTL of {} s for lease {}, {} ms after {} gave it {} s",
+            "log entry {} checkpoints a remaining TTL of {} s for lease {}, {} ms after {last} \
+             gave the lease {} s",
             entry.index,
             left.as_secs(),
             life.id,
             entry.at.since(last.invoked).as_millis(),
-            last,
             life.ttl.as_secs()
         );
         report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
@@ -124,7 +123,8 @@ impl Logged<'_> {
                 && ttl_s > most.as_secs() as i64
             {
                 let fact = format!(
-                    "reports {ttl_s} s left, though entry {} has saved a remaining TTL of {} s",
+                    "reports a remaining TTL of {ttl_s} s, although log entry {} has \
+                     checkpointed only {} s",
                     entry.index,
                     left.as_secs()
                 );

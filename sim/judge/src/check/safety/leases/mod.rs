@@ -49,7 +49,7 @@ pub(in crate::check) fn check(
         if history.operations.iter().any(|it| matches!(it.call, Call::LeaseGrant { .. })) {
             report.unknown(
                 Unknown::SeveralClusters,
-                "the leases: several clusters answered, each with leases of its own",
+                "the leases, because several clusters responded, and each has its own leases",
             );
         }
         return report.finish();
@@ -103,7 +103,7 @@ fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
             if let Some(life) = lives.iter_mut().find(is_own) {
                 life.ends.push(End {
                     operation: read,
-                    what: "lacks one of its keys",
+                    what: "lacks a key of the lease",
                     is_definite: false,
                 });
             }
@@ -182,12 +182,11 @@ fn early(
             && let Some(last) = broken
         {
             let text = format!(
-                "lease {} was gone {} ms after {} was invoked, which gave it a TTL of {} s: {} {}",
+                "lease {} was gone {} ms after {last} was invoked, which gave it a TTL of {} s: \
+                 {operation} {}",
                 life.id,
                 operation.completed.since(last.invoked).as_millis(),
-                last,
                 life.ttl.as_secs(),
-                operation,
                 end.what
             );
             // A lease that is known and has expired still has its granted TTL.
@@ -242,7 +241,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
             continue;
         }
         let text = format!(
-            "lease {} was gone: {} {}; later {} {}",
+            "lease {} came back after it had ended: {} {}, but later {} {}",
             life.id, end.operation, end.what, sign.operation, sign.what
         );
         report.find(Rule::Resurrected, Evidence::of(&[end.operation, sign.operation]), text);
@@ -312,7 +311,11 @@ fn remaining(
     if ttl_s > most.as_secs() as i64 {
         return Some((
             Rule::WrongTtl,
-            format!("it reports {ttl_s} s left of a {} s TTL", life.ttl.as_secs()),
+            format!(
+                "reports a remaining TTL of {ttl_s} s, which is too long for a lease with a TTL \
+                 of {} s",
+                life.ttl.as_secs()
+            ),
         ));
     }
     let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
@@ -323,8 +326,7 @@ fn remaining(
     let least = since.after(ttl).since(operation.completed);
     (ttl_s < least.as_secs() as i64).then(|| {
         let text = format!(
-            "it reports a remaining TTL of {ttl_s} s, but after {} at least {} ms must remain",
-            last,
+            "reports a remaining TTL of {ttl_s} s, but after {last} at least {} ms must remain",
             least.as_millis()
         );
         (Rule::TtlTooShort, text)

@@ -21,7 +21,7 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
     let first = found.iter().min_by_key(|violation| violation.evidence.at);
     if let Some(refused) = first.filter(|it| is_vague(it)).and_then(|it| suspect(history, it)) {
-        let clause = format!(". The wrong answers began after {} was refused", refused);
+        let clause = format!(". The wrong responses began after {refused} was refused");
         // A headline compares the first operation with the last, so those keep their places.
         for violation in
             found.iter_mut().filter(|it| is_vague(it) || it.evidence.operations.len() > 1)
@@ -80,8 +80,11 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
             for version in own.filter_map(|it| compared_version(it)).filter(|it| *it > 0) {
                 let first = *updaters.entry((&put.key, version)).or_insert(operation);
                 if first.id != operation.id {
-                    let fact =
-                        format!("changed {:?} as of revision {version}, and so did", put.key);
+                    let fact = format!(
+                        "changed {:?} on the condition that its mod revision is {version}, and \
+                         so did",
+                        put.key
+                    );
                     found.push(between(Rule::LostUpdate, operation, &fact, first));
                 }
             }
@@ -96,7 +99,8 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
             last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
         let is_lost = !has_log && write.revision() <= read.revision() && !is_seen_later;
         let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
-        let fact = format!("does not show what was written to {:?} by the earlier", put.key);
+        let fact =
+            format!("does not show the value of {:?} that had already been written by", put.key);
         found.push(between(rule, read, &fact, write));
     }
     found
@@ -119,16 +123,21 @@ fn unsourced(
         None => Some(Violation {
             rule: Rule::UnwrittenValue,
             evidence: Evidence::of(&[read]),
-            explanation: format!("{} {fact} that nobody has written", read),
+            explanation: format!("{read} {fact} that no request has written"),
         }),
-        Some((failed, _)) => sources
-            .all(|(write, _)| had_no_effect(write))
-            .then(|| between(Rule::AbortedRead, read, &format!("{fact} of the failed"), failed)),
+        Some((failed, _)) => sources.all(|(write, _)| had_no_effect(write)).then(|| {
+            between(
+                Rule::AbortedRead,
+                read,
+                &format!("{fact} that was written only by the failed"),
+                failed,
+            )
+        }),
     }
 }
 
 /// A violation that is a `fact` about a wrong answer and its cause.
 fn between(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
-    let explanation = format!("{} {fact} {}", wrong, cause);
+    let explanation = format!("{wrong} {fact} {cause}");
     Violation { rule, evidence: Evidence::of(&[cause, wrong]), explanation }
 }

@@ -260,8 +260,8 @@ fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
         rule: obstacle.mismatch.rule,
         evidence: Evidence::of(&operations),
         explanation: format!(
-            "no order of the operations explains {what}: {}. The search had linearized {} before \
-             it{after}",
+            "no order of the operations explains {what}: {}. The search had put {} in order \
+             before it{after}",
             obstacle.mismatch.text,
             counted(obstacle.placed, "operations")
         ),

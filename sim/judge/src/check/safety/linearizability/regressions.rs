@@ -28,12 +28,11 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
             false => Rule::StaleRead,
         };
         let explanation = format!(
-            "{} returned revision {}, though {} had reached revision {revision} and returned {} \
-             before the former was invoked",
-            later,
+            "{later} returned revision {}, although {earlier} had returned revision {revision} \
+             and had completed {} before op {} began",
             reply.header.revision,
-            earlier,
-            words::duration(later.invoked.0 - earlier.completed.0)
+            words::duration(later.invoked.0 - earlier.completed.0),
+            later.id.0
         );
         Some(Violation { rule, evidence: Evidence::of(&[earlier, later]), explanation })
     };

@@ -220,7 +220,10 @@ impl<'a> Search<'a> {
             return found;
         }
         let revision = self.model.revision();
-        let text = format!("it ran at revision {high}, but the store was already at {revision}");
+        let text = format!(
+            "its response implies that it ran at revision {high}, but the store was already at \
+             revision {revision}"
+        );
         Disagreement { rule: Rule::WrongRevision, text }
     }
 
@@ -462,7 +465,7 @@ impl<'a> Search<'a> {
 
     /// Takes the last step back.
     fn unlift(&mut self) {
-        let step = self.path.pop().expect("there is a step to take back");
+        let step = self.path.pop().expect("there is a step to undo");
         self.model.undo(step.mark);
         self.is_placed[step.item] = false;
         self.sums = step.sums;
@@ -512,8 +515,9 @@ impl<'a> Search<'a> {
             self.model.undo(mark);
             mismatch.unwrap_or(Disagreement {
                 rule: Rule::WrongReply,
-                text: "it can be linearized here, but the remaining operations then cannot"
-                    .to_owned(),
+                text:
+                    "it fits at this point of the order, but then the remaining operations do not"
+                        .to_owned(),
             })
         };
         self.note_obstacle(Some(item), mismatch);

@@ -27,8 +27,8 @@ impl Basis {
         match self {
             Basis::Witness => "the verified raft log",
             Basis::Search => "a linearization found by search",
-            Basis::Log => "the raft log, although some replies contradict that log",
-            Basis::Revisions => "the revisions in the answers",
+            Basis::Log => "the raft log, although some responses contradict that log",
+            Basis::Revisions => "the revisions in the responses",
         }
     }
 }

@@ -68,11 +68,11 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
         return Err("no log was recorded".to_owned());
     };
     if entries.iter().any(|entry| entry.cluster != first.cluster) {
-        return Err("the run holds several clusters, each with a log of its own".to_owned());
+        return Err("the run has several clusters, each with its own log".to_owned());
     }
     for (position, entry) in entries.iter().enumerate() {
         if entry.index != position as u64 + 1 {
-            return Err(format!("the log holds no entry {}", position + 1));
+            return Err(format!("the recorded log lacks entry {}", position + 1));
         }
         if entry.op.is_some_and(|op| op.0 as usize >= history.operations.len()) {
             return Err(format!("entry {} belongs to an unknown operation", entry.index));
@@ -154,15 +154,15 @@ impl<'a> Pass<'a> {
             if let Some(first) = self.entry_of[op.0 as usize].replace(position) {
                 let first = self.entries[first].index;
                 let text = format!(
-                    "{} is in the log twice, as entries {first} and {}",
-                    operation, entry.index
+                    "{operation} is in the log twice, as entries {first} and {}",
+                    entry.index
                 );
                 self.violate(Rule::DoubleWrite, &[operation], text);
             }
             if operation.invoked > entry.at {
                 let text = format!(
-                    "{} was applied as entry {} before it was invoked",
-                    operation, entry.index
+                    "{operation} was applied as entry {} before it was invoked",
+                    entry.index
                 );
                 self.violate(Rule::RealTimeOrder, &[operation], text);
             }
@@ -179,7 +179,7 @@ impl<'a> Pass<'a> {
                 };
                 let (rule, fact) = match self.entries.iter().any(may_be_own) {
                     true => {
-                        (Rule::WrongReply, "got an answer that no log entry of its own explains")
+                        (Rule::WrongReply, "got a response that no log entry of its own explains")
                     }
                     false => (Rule::LostWrite, "was acknowledged but is not in the log"),
                 };
@@ -265,8 +265,8 @@ impl<'a> Pass<'a> {
         let Some(result) = result else {
             if operation.reply().is_some() && operation.call.is_mutation() {
                 let text = format!(
-                    "{} was acknowledged, but its log entry {} had no effect",
-                    operation, entry.index
+                    "{operation} was acknowledged, but its log entry {} had no effect",
+                    entry.index
                 );
                 self.violate(Rule::LostWrite, &[operation], text);
             }
@@ -275,8 +275,7 @@ impl<'a> Pass<'a> {
         let Command::Client(call) = &entry.command else { return };
         if !is_same_request(call, &operation.call) {
             let text = format!(
-                "{} differs from its log entry {}, which holds {}",
-                operation,
+                "{operation} differs from its log entry {}, which holds {}",
                 entry.index,
                 words::call(call)
             );
@@ -284,7 +283,7 @@ impl<'a> Pass<'a> {
         }
         if let Some(found) = self.timeline.model.disagreement(call, &result, completion(operation))
         {
-            let text = format!("{} is log entry {}: {}", operation, entry.index, found.text);
+            let text = format!("{operation} is log entry {}: {}", entry.index, found.text);
             self.violate(found.rule, &[operation], text);
         }
     }
@@ -384,7 +383,10 @@ impl<'a> Pass<'a> {
                 break;
             }
             for (unlogged, mismatch) in wrong {
-                self.give_up(unlogged, mismatch.expect("it was chosen for that"));
+                self.give_up(
+                    unlogged,
+                    mismatch.expect("only operations with a mismatch were extracted"),
+                );
             }
             self.settle(self.entries.len());
         }
@@ -398,8 +400,7 @@ impl<'a> Pass<'a> {
         let newest = self.timeline.model.revision();
         for unlogged in std::mem::take(&mut self.reads) {
             let text = format!(
-                "{} was answered at revision {}, but the log reaches only {newest}",
-                unlogged,
+                "{unlogged} returned revision {}, but the log reaches only revision {newest}",
                 revision_of(unlogged)
             );
             self.violate(Rule::WrongRevision, &[unlogged], text);

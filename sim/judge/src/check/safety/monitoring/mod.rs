@@ -192,8 +192,8 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
             let RaftState { role, leader, term, .. } = roles[0];
             let shown = shown.map_or("missing".to_owned(), |value| value.to_string());
             let text = format!(
-                "{name} is {shown}, but the member is a {role:?} in term {term} with leader \
-                 {leader:x}"
+                "{name} is {shown}, but the member has the role {role:?} in term {term} with \
+                 leader {leader:x}"
             );
             report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
         }
@@ -228,7 +228,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     ];
     report.count(&[Rule::WrongGauge], ascending.len());
     if let Some(((low, least), (high, value))) = ascending.iter().find(|it| it.0.1 > it.1.1) {
-        let text = format!("{high} is {value}, but {low} is {least}");
+        let text = format!("{high} is {value}, but must be at least {low}, which is {least}");
         report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
     }
 }
@@ -259,7 +259,7 @@ fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
     };
     report.count(&[Rule::WrongPage], 1);
     if !is_passing(path, body) {
-        let text = format!("{path} has status 200 and the body {body:?}");
+        let text = format!("{path} returned status 200 with the unexpected body {body:?}");
         report.find(Rule::WrongPage, Evidence::of(&[page]), text);
     }
     if !needs_leader(path) || roles.is_empty() {
@@ -268,7 +268,8 @@ fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
     report.count(&[Rule::HealthyWithoutLeader], 1);
     if roles.iter().all(|it| it.leader == 0) {
         let text = format!(
-            "{path} passed, though the member had no leader at any time during the request"
+            "the health check {path} passed, although the member had no leader at any time \
+             during the request"
         );
         report.find(Rule::HealthyWithoutLeader, Evidence::of(&[page]), text);
     }

@@ -43,10 +43,9 @@ pub(super) fn check(
         && !is_disturbed
     {
         let text = format!(
-            "{UNAVAILABLE} is {counted}, but at most {} can have failed: {} was cancelled by its \
-             client",
-            failed.len(),
-            first
+            "{UNAVAILABLE} is {counted}, but at most {} keep-alives can have failed: {first} was \
+             cancelled by its client",
+            failed.len()
         );
         report.find(Rule::CallsMiscounted, Evidence::of(&[first, page]), text);
     }

@@ -139,7 +139,7 @@ impl<'a> Tallies<'a> {
             let is_owed = is_whole || selector.starts_with("grpc_");
             let Some(counted) = metrics.sum(selector).or(is_owed.then_some(0)) else { continue };
             let text = match most {
-                _ if counted < least as i64 => format!("clients had already seen {least}"),
+                _ if counted < least as i64 => format!("clients had already seen at least {least}"),
                 Some(most) if counted > most as i64 => format!("clients had requested only {most}"),
                 _ => continue,
             };

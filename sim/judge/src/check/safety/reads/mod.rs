@@ -75,7 +75,8 @@ fn answered(
             && !(floor.compact_revision..=revision).contains(&requested)
         {
             return Some(format!(
-                "it read revision {requested} at revision {revision}, on a member that had compacted up to {}",
+                "it read revision {requested}, although the member was at revision {revision} \
+                 and had compacted up to revision {}",
                 floor.compact_revision
             ));
         }
@@ -100,11 +101,18 @@ fn refused(
             let compacted = timeline.compact_revision_by(operation.completed);
             let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0))
                 && !matches!(&operation.call, Call::Range(range) if range.revision < 0);
-            (!fits).then(|| format!("it failed as compacted; the compact revision is {compacted}"))
+            (!fits).then(|| {
+                format!(
+                    "it failed with the error that its revision is compacted, but the compact \
+                     revision is {compacted}"
+                )
+            })
         }
         Refusal::FutureRevision => {
             let fits = requested.iter().any(|&at| at > newest);
-            (!fits).then(|| format!("it got a false future-revision error at revision {newest}"))
+            (!fits).then(|| format!(
+                "it failed with the error that its revision is a future revision, but the member \
+                 had reached revision {newest}"))
         }
         refusal => {
             let fits = timeline.model.refusals(&operation.call).contains(&refusal);

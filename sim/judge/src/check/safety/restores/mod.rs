@@ -87,11 +87,9 @@ fn stale(
         && newest > revision
     {
         let text = format!(
-            "the snapshot from {} has revision {revision}, although {} had reported revision \
-             {newest} before, in its answer to {}",
-            save,
-            describe::member(history, save.member),
-            earlier
+            "the snapshot from {save} has revision {revision}, although {} had already returned \
+             revision {newest} in its response to {earlier}",
+            describe::member(history, save.member)
         );
         report.find(Rule::StaleSnapshot, Evidence::of(&[earlier, save]), text);
     }
@@ -138,14 +136,16 @@ fn stale_file(
         .flatten()
         .filter(|_| is_first)
     else {
-        return report.not_checked(format!("whether {} is stale: only its file was seen", save));
+        return report.not_checked(format!(
+            "whether the snapshot from {save} is stale: a script saved it, so only its file was \
+             seen"
+        ));
     };
     report.count(&[Rule::StaleSnapshot], 1);
     if revision < least {
         let text = format!(
-            "the snapshot from {} has revision {revision}, although every member had reported \
-             revision {least} before any script began",
-            save
+            "the snapshot from {save} has revision {revision}, although every member had \
+             reported revision {least} before any script began"
         );
         report.find(Rule::StaleSnapshot, Evidence::of(&[save]), text);
     }
@@ -179,8 +179,7 @@ fn content(history: &History, restored: &Restored, source: &Timeline, report: &m
         let save = history.operation(restored.saved);
         let show = |kv: Option<_>| kv.map_or(format!("no key {key:?}"), describe::key_value);
         let text = format!(
-            "the snapshot from {} has {} at revision {revision}, but its cluster had {}",
-            save,
+            "the snapshot from {save} has {} at revision {revision}, but its cluster had {}",
             show(model.get_at(key, revision)),
             show(source.get_at(key, revision))
         );
@@ -216,8 +215,8 @@ fn held(
     );
     if logged.revision != revision {
         let text = format!(
-            "the snapshot from {save} is at raft index {index} and has revision {revision}; the log \
-             up to that index implies revision {}",
+            "the snapshot from {save} is at raft index {index} and has revision {revision}; the \
+             log up to that index implies revision {}",
             logged.revision
         );
         report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
@@ -238,8 +237,8 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
         report.checked(&[Rule::SharedCluster], 1, what);
         if let Some(old) = answered.find(|it| store(it) < number && cluster(it) == cluster(new)) {
             let text = format!(
-                "{} was not restored and {} was, and both answer as members of cluster {:x}, so they \
-                 accept each other as peers",
+                "{} was not restored and {} was, but both respond as members of cluster {:x}, so \
+                 they accept each other as peers",
                 describe::member(history, old.member),
                 describe::member(history, new.member),
                 cluster(new)
@@ -278,9 +277,8 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
             compared += 1;
             if hash != before {
                 let text = format!(
-                    "at revision {revision}, compacted at {compacted}, {} hashes to {before}, and \
-                     {}, after a restore, to {hash}",
-                    first, by
+                    "at revision {revision} with compact revision {compacted}, {first} returned \
+                     the hash {before}, but after a restore {by} returned {hash}"
                 );
                 report.find(Rule::HashChanged, Evidence::of(&[first, by]), text);
             }
@@ -332,8 +330,8 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
         if is_carried && reported.revision < before.revision && !found.contains(&reported.client) {
             found.push(reported.client);
             let text = format!(
-                "revision decreased for client {}: {} returned revision {}, and after the restore \
-                 the cluster returns {}, in its answer to {}",
+                "the revision decreased for client {}: {} returned revision {}, but the restored \
+                 cluster returned revision {} in its response to {}",
                 reported.client.0,
                 before.operation,
                 before.revision,
@@ -370,8 +368,8 @@ fn given_again(history: &History, owners: &Owners<'_>, report: &mut Report) {
             let (first, shown) = *given.entry((name, token)).or_insert((&kv.key, operation));
             if *first != kv.key && owners.operation(shown) != cluster {
                 let text = format!(
-                    "the token {token} was given to {first:?}, and after the restore again to \
-                     {:?}: fencing with that token admits both",
+                    "the fencing token {token} was given to {first:?}, and after the restore \
+                     again to {:?}, so a resource that checks this token accepts both holders",
                     kv.key
                 );
                 report.find(Rule::TokenGivenAgain, Evidence::of(&[shown, operation]), text);

@@ -64,17 +64,21 @@ pub(super) fn check(
         let is_served = messages.iter().any(|it| delivered_up_to(&it.message).is_some());
         let revision = messages[0].message.revision;
         let (rule, though) = if begun.max(revision) < before.known {
-            (Rule::WatchAheadOfCluster, format!("it is only at revision {revision}"))
+            (Rule::WatchAheadOfCluster, format!("the cluster is only at revision {revision}"))
         } else if differs {
-            (Rule::StaleCache, format!("those keys have another history since revision {begun}"))
+            (
+                Rule::StaleCache,
+                format!("the watched keys have had a different history since revision {begun}"),
+            )
         } else if is_compacted && is_served {
             (Rule::StaleCache, format!("the restore has compacted revision {begun}"))
         } else {
             continue;
         };
         let text = format!(
-            "{} resumes where {} had left off. The restored cluster accepts the watch, though {though}",
-            operation, before.operation
+            "{operation} resumes where {} had left off. The restored cluster accepts the watch, \
+             although {though}",
+            before.operation
         );
         report.find(rule, Evidence::of(&[before.operation, operation]), text);
     }

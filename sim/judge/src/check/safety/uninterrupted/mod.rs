@@ -83,30 +83,35 @@ impl<'a> Uninterrupted<'a> {
         let mut others = theirs.operations.iter().take_while(requested);
         for operation in ours.operations.iter().take_while(requested) {
             let Some(same) = others.next() else {
-                return Some(format!("{} was not invoked", operation));
+                return Some(format!("{operation} was invoked only in the run without the crash"));
             };
             if !is_alike(operation, same, until) {
                 return Some(format!(
-                    "{} ended as `{}` without the crash, but with the crash {} ended as `{}`",
-                    operation,
+                    "{operation} ended as `{}` without the crash, but with the crash {same} \
+                     ended as `{}`",
                     words::outcome(operation),
-                    same,
                     words::outcome(same)
                 ));
             }
         }
         if let Some(more) = others.next() {
-            return Some(format!("{} was invoked only with the crash", more));
+            return Some(format!("{more} was invoked only in the run with the crash"));
         }
         let mut watched = theirs.watched.iter().filter(|it| it.at < until);
         let expected = ours.watched.iter().filter(|it| it.at < until);
         for message in expected {
             if watched.next() != Some(message) {
-                return Some(format!("op {} received other events", message.op.0));
+                return Some(format!(
+                    "the watch op {} received different events in the two runs",
+                    message.op.0
+                ));
             }
         }
         if let Some(extra) = watched.next() {
-            return Some(format!("op {} received additional messages", extra.op.0));
+            return Some(format!(
+                "the watch op {} received additional responses in the run with the crash",
+                extra.op.0
+            ));
         }
         // An inferred log also has entries that were only written, and that a crash may discard.
         if other.internals.is_inferred {
@@ -116,7 +121,7 @@ impl<'a> Uninterrupted<'a> {
         for entry in self.record.internals.committed.iter().filter(|it| it.at < until) {
             if committed.next() != Some(entry) {
                 return Some(format!(
-                    "entry {} ({}) was not committed",
+                    "entry {} ({}) was committed only in the run without the crash",
                     entry.index,
                     describe::command(&entry.command)
                 ));
@@ -124,7 +129,10 @@ impl<'a> Uninterrupted<'a> {
         }
         let extra = committed.next()?;
         let command = describe::command(&extra.command);
-        Some(format!("entry {} ({command}) was committed only with the crash", extra.index))
+        Some(format!(
+            "entry {} ({command}) was committed only in the run with the crash",
+            extra.index
+        ))
     }
 
     /// Finds a member that applies an entry from before the crash and reaches a different state.
@@ -167,8 +175,8 @@ impl<'a> Uninterrupted<'a> {
             let who = describe::member(&other.history, member);
             if sample.revision < revision {
                 let what = format!(
-                    "{who} ends at revision {}; revision {revision} had been reached before the \
-                     crash",
+                    "{who} ends at revision {}, although the cluster had reached revision \
+                     {revision} before the crash",
                     sample.revision
                 );
                 return Some((what, vec![member]));

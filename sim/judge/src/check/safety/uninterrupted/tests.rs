@@ -106,7 +106,10 @@ fn a_revision_reached_before_the_crash_must_survive() {
     });
     assert_eq!(rule(&findings), ["state-differs"]);
     let text = &findings[0].explanation;
-    assert!(text.starts_with("n1 ends at revision 2; revision 6 had been reached"), "{text}");
+    assert!(
+        text.starts_with("n1 ends at revision 2, although the cluster had reached revision 6"),
+        "{text}"
+    );
 }
 
 #[test]

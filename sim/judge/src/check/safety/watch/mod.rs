@@ -138,7 +138,7 @@ fn report_external(
 ) {
     if let Some(first) = silent.first().map(|unmet| unmet.describe(history)) {
         report.remark(format!(
-            "{} stayed silent for no known reason; {first}",
+            "{} got no response for too long, for no known reason; for example, {first}",
             counted(silent.len(), "watches")
         ));
     }
@@ -147,6 +147,6 @@ fn report_external(
             || !history.watched.iter().any(|it| it.message.created && !it.message.canceled)
             || history.watched.iter().any(|it| it.message.canceled))
     {
-        report.unknown(Unknown::NoAnswers, "the watches: none of them got an event");
+        report.unknown(Unknown::NoAnswers, "the watches, because none of them got an event");
     }
 }

@@ -89,8 +89,8 @@ impl<'a> Leaders<'a> {
                 !watch.require_leader || self.had_one(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
             if report.is_owed(Rule::CancelReason, exemption) && is_needless {
-                let text = "ended for lack of a leader, though its member had a leader or the \
-                            watch did not require one";
+                let text = "was cancelled for lack of a leader, although its member had a leader or the \
+                     watch did not require one";
                 self.find(Rule::CancelReason, operation, operation.completed, text, report);
             }
             return true;
@@ -107,8 +107,8 @@ impl<'a> Leaders<'a> {
         if report.is_owed(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept
         {
-            let text = "requires a leader and stays open, though its member has had no leader for \
-                        longer than allowed";
+            let text = "requires a leader and is still open, although its member has had no leader for \
+                 longer than allowed";
             self.find(Rule::KeptWithoutLeader, operation, at, text, report);
         }
         false
@@ -116,7 +116,7 @@ impl<'a> Leaders<'a> {
 
     fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {
         let name = describe::member(self.history, operation.member);
-        let text = format!("{} through {name} {what}", operation);
+        let text = format!("{operation} on {name} {what}");
         report.find(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
     }
 }

@@ -49,7 +49,12 @@ impl<'a> Silences<'a> {
             }
         };
         let Some((response, delivery)) = self.last.replace((until, until)) else {
-            return require(Rule::Undelivered, operation.invoked, silence, "its confirmation");
+            return require(
+                Rule::Undelivered,
+                operation.invoked,
+                silence,
+                "the response that confirms its creation",
+            );
         };
         if next.is_some_and(|it| it.message.progress) {
             self.last = Some((until, delivery));
@@ -73,7 +78,7 @@ impl<'a> Silences<'a> {
                 Rule::ProgressUnanswered,
                 response,
                 allowed,
-                "an answer to its progress requests",
+                "a response to its progress requests",
             );
         }
     }

@@ -27,7 +27,10 @@ impl Promises<'_> {
     pub(super) fn auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
         let Some(retention) = self.internals.flags.first().map(|it| it.retention) else { return };
         if self.internals.flags.iter().any(|it| it.retention != retention) {
-            return report.not_checked("automatic compaction: the members' retentions differ");
+            return report.not_checked(
+                "automatic compaction: the members have different values of \
+                 --auto-compaction-retention",
+            );
         }
         let Some(log) = log else {
             if retention != Retention::All {

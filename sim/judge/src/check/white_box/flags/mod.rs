@@ -104,8 +104,8 @@ impl Promises<'_> {
                 && now.log.snapshot.saturating_add(count) < applied
             {
                 let text = format!(
-                    "has its newest snapshot at index {}, though it had applied index {applied} \
-                     already {} ms earlier; --snapshot-count is {count}",
+                    "has its newest snapshot at index {}, although it had already applied index \
+                     {applied} {} ms earlier; --snapshot-count is {count}",
                     now.log.snapshot,
                     now.at.since(then.at).as_millis()
                 );
@@ -132,7 +132,8 @@ impl Promises<'_> {
                 (now.log.applied.saturating_sub(now.log.base), now.log.catchup_entries);
             if kept < promised {
                 let text = format!(
-                    "has kept {kept} applied entries; --snapshot-catchup-entries is {promised}"
+                    "has kept only {kept} applied entries in its log; --snapshot-catchup-entries \
+                     is {promised}"
                 );
                 return report.blame_member(
                     self.history,
@@ -157,7 +158,10 @@ impl Promises<'_> {
             {
                 report.count(&[Rule::NoPreVote], 1);
                 if state.role == RaftRole::Candidate && state.term > before.term {
-                    let text = format!("campaigns in term {} without a pre-vote", state.term);
+                    let text = format!(
+                        "campaigns in term {} without a pre-vote, although --pre-vote is on",
+                        state.term
+                    );
                     report.blame_member(
                         self.history,
                         Rule::NoPreVote,
@@ -269,8 +273,8 @@ impl Promises<'_> {
                     .or_else(|| slow_reader(self.health, operation));
                 if report.is_owed(Rule::ProgressMissed, exemption) {
                     let text = format!(
-                        "{} has received nothing for {} ms; --watch-progress-notify-interval is {} ms",
-                        operation,
+                        "{operation} has received nothing for {} ms; \
+                         --watch-progress-notify-interval is {} ms",
                         end.since(last.at).as_millis(),
                         flags.progress_interval_ms
                     );

@@ -29,7 +29,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             report.count(&[Rule::UnowedEntry], 1);
             if !is_allowed {
                 let text = format!(
-                    "the log has entry {} ({}), though {why}",
+                    "the log has entry {} ({}), although {why}",
                     entry.index,
                     describe::command(&entry.command)
                 );
@@ -55,7 +55,7 @@ struct Reasons<'a> {
 impl<'a> Reasons<'a> {
     /// Whether an entry is allowed, and why not otherwise. `None` if other rules judge it.
     fn judge(&mut self, entry: &Committed) -> Option<(bool, &'static str)> {
-        const UNASKED: &str = "no client had asked for it, or not that often";
+        const UNASKED: &str = "no client had requested it, or not that many times";
         Some(match &entry.command {
             // The founders are added in term 1, which has no leader.
             Command::ConfChange { .. } if entry.term == 1 || self.is_forced(entry) => return None,
@@ -68,7 +68,7 @@ impl<'a> Reasons<'a> {
                     self.target.is_none_or(|it| self.have_all_run(entry, |minor| minor == it));
                 (
                     is_done || self.take_request(entry),
-                    "no client had cancelled it, and a member had not been downgraded",
+                    "no client had cancelled the downgrade, and a member had not been downgraded",
                 )
             }
             // A history that was made without the runner has no flags and releases.
@@ -80,7 +80,7 @@ impl<'a> Reasons<'a> {
             ),
             &Command::ClusterVersion(new) => (
                 self.have_all_run(entry, |minor| minor >= new),
-                "a member had run only older versions",
+                "one member had only ever run older versions",
             ),
             Command::Attributes { name, client_urls, .. } => {
                 let advertises = |process: &ServerProcess| {

@@ -23,7 +23,7 @@ pub(in crate::check) fn check(log: Option<&Progress<'_>>, unusable: Option<&str>
         replies::check(log, &mut report);
         report.note(log.own().len(), "log entries");
     } else {
-        let why = unusable.unwrap_or("answers about keys contradict it");
+        let why = unusable.unwrap_or("responses about keys contradict the log");
         report.not_checked(format!("whether the raft log matches the history: {why}"));
     }
     report.finish()

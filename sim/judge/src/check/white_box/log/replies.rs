@@ -79,9 +79,8 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         open.retain(|(claim, ..)| !(claim.holds)(&state));
         for (Claim { rule, from, .. }, operation, _) in open.extract_if(.., |it| it.2 <= index) {
             let text = format!(
-                "the answer to {} fits the state after no entry from {from} to {index}; after the \
-                 last, {}",
-                operation,
+                "the response to {operation} matches none of the states after the log entries \
+                 {from} to {index}; after the last of these entries, {}",
                 state.words(rule, &operation.call)
             );
             report.find(rule, Evidence::of(&[operation]), text);

@@ -165,8 +165,8 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
             report.find(Rule::WrongConfiguration, evidence(), text);
         } else if matches!(fact.event, RaftEvent::Configured { .. }) && state.index != index {
             let text = format!(
-                "{} applies the membership change at index {index}, which it should have rejected: \
-                 the log implies no change since index {}",
+                "{} applies the membership change at index {index}, but should have rejected it: \
+                 according to the log, the last valid change is at index {}",
                 describe::member(history, fact.member),
                 state.index
             );
@@ -264,7 +264,7 @@ fn role(
     report: &mut Report,
 ) {
     if states.iter().all(|it| it.members.learners().contains(&id) != is_learner) {
-        let role = if is_learner { "a learner" } else { "no learner" };
+        let role = if is_learner { "a learner" } else { "not a learner" };
         let fact = format!("says that the member is {role}, but the log implies the opposite");
         report.blame(Rule::WrongList, status, fact);
     }
@@ -301,7 +301,8 @@ fn listed(
             format!("the log implies {} since index {}", state.members.words(), state.index)
         }
         [first, .., last] => format!(
-            "the log implies memberships from {} at index {} to {} at index {}, and none matches",
+            "according to the log, the members changed from {} at index {} to {} at index {}, \
+             and none of these lists matches",
             first.members.words(),
             first.index,
             last.members.words(),

@@ -46,8 +46,8 @@ impl Raft<'_> {
             let RaftEvent::Run { first, term, before } = fact.event else { continue };
             if before > term {
                 let text = format!(
-                    "in the log of {} an entry of term {term} at index {first} follows one of term \
-                     {before}",
+                    "in the log of {}, an entry of term {term} at index {first} follows an entry \
+                     of the higher term {before}",
                     self.name(fact.member)
                 );
                 self.violate(Rule::LogMatching, vec![fact.member], fact.at, text);
@@ -57,11 +57,12 @@ impl Raft<'_> {
             if (index, other) != (first, before) {
                 let earlier = match by == fact.member {
                     true => "its own earlier log, before a restart or a truncation".to_owned(),
-                    false => format!("that of {}", self.name(by)),
+                    false => format!("the log of {}", self.name(by)),
                 };
                 let text = format!(
-                    "term {term} begins at index {first} after term {before} in the log of {}, and \
-                     at {index} after term {other} in {earlier}",
+                    "in the log of {}, term {term} begins at index {first} and follows term \
+                     {before}, but it begins at index {index} and follows term {other} in \
+                     {earlier}",
                     self.name(fact.member),
                 );
                 self.violate(Rule::LogMatching, vec![by, fact.member], fact.at, text);
@@ -73,18 +74,17 @@ impl Raft<'_> {
     pub(super) fn replaced(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Replaced { first, last, commit, leads } = fact.event else { continue };
-            let who = self.name(fact.member);
             if first <= commit {
                 let text = format!(
-                    "{who} overwrites its log from index {first}, though its commit index is \
+                    "overwrites its log from index {first}, although its commit index is \
                      {commit}"
                 );
-                self.violate(Rule::CommittedReplaced, vec![fact.member], fact.at, text);
+                self.blame(Rule::CommittedReplaced, fact.member, fact.at, &text);
             }
             if leads {
                 let text =
-                    format!("{who} replaces entries {first} to {last} of its log while it leads");
-                self.violate(Rule::LeaderAppendOnly, vec![fact.member], fact.at, text);
+                    format!("replaces entries {first} to {last} of its log while it is the leader");
+                self.blame(Rule::LeaderAppendOnly, fact.member, fact.at, &text);
             }
         }
     }
@@ -140,10 +140,9 @@ impl Raft<'_> {
         (before, committed, index): (u64, u64, u64),
     ) {
         let text = format!(
-            "{} leads term {term} with a log that differs at index {index} from what the leader of \
-             term {before} committed up to {committed}",
-            self.name(member)
+            "leads term {term}, but its log differs at index {index} from the entries that \
+             the leader of term {before} had committed up to index {committed}"
         );
-        self.violate(Rule::LeaderCompleteness, vec![member], at, text);
+        self.blame(Rule::LeaderCompleteness, member, at, &text);
     }
 }

@@ -150,6 +150,11 @@ impl Raft<'_> {
         self.report.find(rule, Evidence::internal(members, at), text);
     }
 
+    /// Reports what a member did wrong. `text` continues a sentence that begins with its name.
+    fn blame(&mut self, rule: Rule, member: MemberIndex, at: Time, text: &str) {
+        self.violate(rule, vec![member], at, format!("{} {text}", self.name(member)));
+    }
+
     fn name(&self, member: MemberIndex) -> String {
         describe::member(self.history, member)
     }
@@ -186,12 +191,11 @@ impl Raft<'_> {
             let first = *votes.entry(ballot).or_insert(vote.candidate);
             if first != vote.candidate {
                 let text = format!(
-                    "{} votes for {:x} in term {}, having voted for {first:x}",
-                    self.name(vote.member),
-                    vote.candidate,
-                    vote.term
+                    "votes for {:x} in term {}, although it has already voted for {first:x} \
+                     in that term",
+                    vote.candidate, vote.term
                 );
-                self.violate(Rule::VoteOnce, vec![vote.member], vote.at, text);
+                self.blame(Rule::VoteOnce, vote.member, vote.at, &text);
             }
         }
     }
@@ -206,32 +210,26 @@ impl Raft<'_> {
                     (Rule::CommitMonotone, "commit index", before.commit, state.commit),
                 ] {
                     if to < from {
-                        let who = self.name(state.member);
-                        let text = format!("{who} goes back from {what} {from} to {to}");
-                        self.violate(rule, vec![state.member], state.at, text);
+                        let text = format!("goes back from {what} {from} to {to}");
+                        self.blame(rule, state.member, state.at, &text);
                     }
                 }
                 let is_other_vote =
                     before.term == state.term && before.vote != 0 && before.vote != state.vote;
                 if is_other_vote {
                     let text = format!(
-                        "{} changes its vote in term {} from {:x} to {:x}",
-                        self.name(state.member),
-                        state.term,
-                        before.vote,
-                        state.vote
+                        "changes its vote in term {} from {:x} to {:x}",
+                        state.term, before.vote, state.vote
                     );
-                    self.violate(Rule::VoteOnce, vec![state.member], state.at, text);
+                    self.blame(Rule::VoteOnce, state.member, state.at, &text);
                 }
             }
             if state.commit > state.last_index {
                 let text = format!(
-                    "{} has commit index {}, but its log ends at index {}",
-                    self.name(state.member),
-                    state.commit,
-                    state.last_index
+                    "has commit index {}, but its log ends at index {}",
+                    state.commit, state.last_index
                 );
-                self.violate(Rule::CommitBeyondLog, vec![state.member], state.at, text);
+                self.blame(Rule::CommitBeyondLog, state.member, state.at, &text);
             }
         }
     }
@@ -261,7 +259,8 @@ impl Raft<'_> {
                 && term < earlier_term
             {
                 let text = format!(
-                    "term {term} of index {} is below term {earlier_term} of index {}",
+                    "the entry at index {} has term {term}, which is below term {earlier_term} \
+                     of the earlier entry at index {}",
                     key.1, earlier.1
                 );
                 self.violate(Rule::LogMatching, vec![member], Time::ZERO, text);
@@ -274,7 +273,8 @@ impl Raft<'_> {
                 && term != entry.term
             {
                 let text = format!(
-                    "index {} was committed in term {} and applied in term {term}",
+                    "the entry at index {} was committed with term {}, but applied with term \
+                     {term}",
                     entry.index, entry.term
                 );
                 self.violate(Rule::LogMatching, vec![member], entry.at, text);
@@ -289,12 +289,8 @@ impl Raft<'_> {
             let process = (applied.member, applied.incarnation, applied.cluster);
             let before = last.insert(process, applied.index).unwrap_or(0);
             if applied.index <= before {
-                let text = format!(
-                    "{} applies index {} after index {before}",
-                    self.name(applied.member),
-                    applied.index
-                );
-                self.violate(Rule::AppliedOrder, vec![applied.member], applied.at, text);
+                let text = format!("applies index {} after index {before}", applied.index);
+                self.blame(Rule::AppliedOrder, applied.member, applied.at, &text);
             }
         }
     }
@@ -318,7 +314,8 @@ impl Raft<'_> {
             });
             if held.map(|state| state.last_index).max().unwrap_or(0) == 0 {
                 let text = format!(
-                    "the learner {voter:x} is promoted at index {}, though its log is still empty",
+                    "the learner {voter:x} is promoted at index {}, although its log is still \
+                     empty",
                     entry.index
                 );
                 self.violate(Rule::PromotedUnready, Vec::new(), entry.at, text);

@@ -15,13 +15,11 @@ impl Raft<'_> {
                 continue;
             }
             let text = format!(
-                "the vote of {} for {:x} in term {} is sent while its disk holds term {term} and \
-                 a vote for {voted:x}",
-                self.name(vote.member),
-                vote.candidate,
-                vote.term
+                "sends its vote for {:x} in term {} before syncing it: its disk still has \
+                 term {term} and a vote for {voted:x}",
+                vote.candidate, vote.term
             );
-            self.violate(Rule::VoteDurable, vec![vote.member], vote.at, text);
+            self.blame(Rule::VoteDurable, vote.member, vote.at, &text);
         }
     }
 
@@ -33,19 +31,17 @@ impl Raft<'_> {
                     if index > durable =>
                 {
                     let text = format!(
-                        "{} acknowledges its log up to {index} to {to:x} in term {term}, while its \
-                         disk holds it up to {durable}",
-                        self.name(fact.member)
+                        "acknowledges the entries up to index {index} to the leader {to:x} in \
+                         term {term}, but has synced its log only up to index {durable}"
                     );
-                    self.violate(Rule::AckDurable, vec![fact.member], fact.at, text);
+                    self.blame(Rule::AckDurable, fact.member, fact.at, &text);
                 }
                 RaftEvent::ReadIndex { index, floor } if index < floor => {
                     let text = format!(
-                        "{} may serve linearizable reads at index {index}, though index {floor} \
-                         was already committed when it requested the read index",
-                        self.name(fact.member)
+                        "may serve linearizable reads at index {index}, although index \
+                         {floor} was already committed when it requested the read index"
                     );
-                    self.violate(Rule::ReadIndex, vec![fact.member], fact.at, text);
+                    self.blame(Rule::ReadIndex, fact.member, fact.at, &text);
                 }
                 _ => {}
             }
@@ -66,26 +62,25 @@ impl Raft<'_> {
             else {
                 continue;
             };
-            let who = self.name(fact.member);
             if found_term != promised_term {
                 let found = match found_term {
-                    0 => format!("ends at {last}"),
-                    term => format!("holds one of term {term} there"),
+                    0 => format!("ends at index {last}"),
+                    term => format!("has an entry of term {term} at that index"),
                 };
                 let text = format!(
-                    "the disk of {who} synced the entry of term {promised_term} at index \
-                     {promised}; the log that it starts from {found}"
+                    "had synced an entry of term {promised_term} at index {promised}, but \
+                     the log that it starts with {found}"
                 );
-                self.violate(Rule::LogLost, vec![fact.member], fact.at, text);
+                self.blame(Rule::LogLost, fact.member, fact.at, &text);
             }
             let is_other_vote = promised_vote.1 != 0 && found_vote != promised_vote;
             if found_vote.0 < promised_vote.0 || found_vote.0 == promised_vote.0 && is_other_vote {
                 let text = format!(
-                    "the disk of {who} synced term {} and a vote for {:x}; it starts in term {} \
-                     with a vote for {:x}",
+                    "had synced term {} and a vote for {:x}, but it starts in term {} with \
+                     a vote for {:x}",
                     promised_vote.0, promised_vote.1, found_vote.0, found_vote.1
                 );
-                self.violate(Rule::VoteLost, vec![fact.member], fact.at, text);
+                self.blame(Rule::VoteLost, fact.member, fact.at, &text);
             }
         }
     }
@@ -98,32 +93,31 @@ impl Raft<'_> {
             else {
                 continue;
             };
-            let who = self.name(fact.member);
             let mut broken = |rule: Rule, text: String| {
-                self.violate(rule, vec![fact.member], fact.at, text);
+                self.blame(rule, fact.member, fact.at, &text);
             };
             if let Some(first) = damage.first() {
-                let text = format!("{who} starts from a damaged database: {first}");
+                let text = format!("starts from a damaged database: {first}");
                 broken(Rule::DatabaseDamaged, text);
             }
             if consistent < snapshot {
                 let text = format!(
-                    "{who} starts with a raft snapshot at index {snapshot}, but its database's \
+                    "starts with a raft snapshot at index {snapshot}, but its database's \
                      consistent index is only {consistent}"
                 );
                 broken(Rule::DatabaseBehindSnapshot, text);
             }
             if consistent > last {
                 let text = format!(
-                    "{who} starts from a database with consistent index {consistent}, but its log \
+                    "starts from a database with consistent index {consistent}, but its log \
                      ends at index {last}"
                 );
                 broken(Rule::DatabaseAheadOfLog, text);
             }
             if consistent < promised {
                 let text = format!(
-                    "{who} starts from a database with consistent index {consistent}, though it \
-                     had committed one with index {promised}"
+                    "starts from a database with consistent index {consistent}, although \
+                     it had committed a database with consistent index {promised}"
                 );
                 broken(Rule::DatabaseLost, text);
             }

@@ -90,11 +90,11 @@ impl Raft<'_> {
                 }
                 RaftEvent::ChangeAppended { index, before, applied } if before > applied => {
                     let text = format!(
-                        "{} appends a configuration change at index {index}, though it has applied \
-                         only up to index {applied} and the previous change is at {before}",
-                        self.name(fact.member)
+                        "appends a configuration change at index {index}, although it has \
+                         applied only up to index {applied} and the previous change is at index \
+                         {before}"
                     );
-                    self.violate(Rule::OneChange, vec![fact.member], fact.at, text);
+                    self.blame(Rule::OneChange, fact.member, fact.at, &text);
                 }
                 RaftEvent::Elected { term, .. } => {
                     let configured = known.configured.get(&process).copied().unwrap_or_default();
@@ -117,11 +117,10 @@ impl Raft<'_> {
                     }
                     if entry_term != term {
                         let text = format!(
-                            "{} commits up to index {index} in term {term} by counting replicas, \
-                             though the entry there is of term {entry_term}",
-                            self.name(fact.member)
+                            "commits up to index {index} in term {term} by counting replicas, \
+                             although the entry at that index is of the older term {entry_term}"
                         );
-                        self.violate(Rule::CommitOldTerm, vec![fact.member], fact.at, text);
+                        self.blame(Rule::CommitOldTerm, fact.member, fact.at, &text);
                     }
                 }
                 _ => {}
@@ -141,8 +140,8 @@ impl Raft<'_> {
         let can_part = majority(before) + majority(voters) <= both;
         if !before.is_empty() && !voters.is_empty() && can_part {
             let text = format!(
-                "at index {index}, {} changes its voters from {} to {}; an old and a new majority \
-                 need not overlap",
+                "at index {index}, {} changes its voters from {} to {}; a majority of the old \
+                 voters need not overlap with a majority of the new ones",
                 self.name(fact.member),
                 identities(before),
                 identities(voters)
@@ -199,25 +198,26 @@ impl Raft<'_> {
         term: u64,
         votes: &[(u64, Time)],
     ) {
-        let (at, who) = (fact.at, self.name(fact.member));
+        let at = fact.at;
         if !configured.decides(at, |voter| voter == fact.identity || has_voted(votes, voter, at)) {
             let granted: Vec<_> =
                 votes.iter().filter(|vote| vote.1 <= at).map(|vote| vote.0).collect();
             let text = format!(
-                "{who} becomes leader of term {term} with votes of {}; voters are {}, learners {}",
+                "becomes leader of term {term} without a quorum: it has the votes of {}, \
+                 but the voters are {} and the learners are {}",
                 identities(&granted),
                 identities(configured.voters),
                 identities(configured.learners)
             );
-            self.violate(Rule::ElectionQuorum, vec![fact.member], at, text);
+            self.blame(Rule::ElectionQuorum, fact.member, at, &text);
         }
         let was_voter = at == configured.until && configured.before.contains(&fact.identity);
         if !was_voter && !configured.voters.contains(&fact.identity) {
             let text = format!(
-                "{who} becomes leader of term {term}, and is not among the voters {}",
+                "becomes leader of term {term}, but is not among the voters {}",
                 identities(configured.voters)
             );
-            self.violate(Rule::LeaderNotVoter, vec![fact.member], at, text);
+            self.blame(Rule::LeaderNotVoter, fact.member, at, &text);
         }
     }
 
@@ -231,14 +231,13 @@ impl Raft<'_> {
         let held: Vec<_> =
             configured.voters.iter().copied().filter(|voter| counts(*voter)).collect();
         let text = format!(
-            "{} commits up to index {index} in term {term}, but among the voters {} only {} have \
+            "commits up to index {index} in term {term}, but among the voters {} only {} have \
              that entry on disk. The leader has synced up to index {durable}; learners are {}",
-            self.name(fact.member),
             identities(configured.voters),
             identities(&held),
             identities(configured.learners)
         );
-        self.violate(Rule::CommitQuorum, vec![fact.member], fact.at, text);
+        self.blame(Rule::CommitQuorum, fact.member, fact.at, &text);
     }
 }
 

@@ -93,7 +93,10 @@ impl Raft<'_> {
             } else if next.vote.0 == term && vote != 0 && next.vote.1 != vote {
                 (
                     Rule::VoteOnce,
-                    format!("the vote {:x} after {vote:x} in term {term}", next.vote.1),
+                    format!(
+                        "a vote for {:x} after a vote for {vote:x} in term {term}",
+                        next.vote.1
+                    ),
                 )
             } else if next.commit < before.commit && !has_restarted {
                 (
@@ -103,15 +106,18 @@ impl Raft<'_> {
             } else if next.last.1 < before.commit.min(before.last.1) && !has_restarted {
                 (
                     Rule::CommittedReplaced,
-                    format!("entry {} again, which was committed", next.last.1),
+                    format!("entry {} again, although that entry was committed,", next.last.1),
                 )
             } else if longest < Some(next.commit) && before.commit < next.commit {
-                (Rule::CommitBeyondLog, format!("commit index {}, beyond every log,", next.commit))
+                (
+                    Rule::CommitBeyondLog,
+                    format!("commit index {}, which is beyond the end of every log,", next.commit),
+                )
             } else {
                 continue;
             };
-            let text = format!("{} has written {what} to its WAL", self.name(next.member));
-            self.violate(rule, vec![next.member], next.at, text);
+            let text = format!("has written {what} to its WAL");
+            self.blame(rule, next.member, next.at, &text);
         }
     }
 
@@ -124,11 +130,9 @@ impl Raft<'_> {
         let first_index = cluster.log.partition_point(|entry| entry.term < term) as u64 + 1;
         self.report.count(&[Rule::ElectionQuorum], 1);
         if let Some(too_few) = cluster.shortfall(first_index, has_voted) {
-            let name = self.name(member);
-            let text = format!(
-                "{name} becomes leader of term {term}, but {too_few} have synced a vote for it"
-            );
-            self.violate(Rule::ElectionQuorum, vec![member], at, text);
+            let text =
+                format!("becomes leader of term {term}, but {too_few} have synced a vote for it");
+            self.blame(Rule::ElectionQuorum, member, at, &text);
         }
     }
 
@@ -149,12 +153,11 @@ impl Raft<'_> {
         if is_owed && !is_complete {
             let (last_term, last_index) = own.last;
             let text = format!(
-                "{} becomes leader of term {term} with a log that ends at entry {last_index} of \
+                "becomes leader of term {term} with a log that ends at entry {last_index} of \
                  term {last_term}, although entry {} was committed",
-                self.name(member),
                 entry.index
             );
-            self.violate(Rule::LeaderCompleteness, vec![member], at, text);
+            self.blame(Rule::LeaderCompleteness, member, at, &text);
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Repo
         report.count(&[Rule::FalseAlarm], 1);
         if !may_differ {
             let text = format!(
-                "entry {} raises a CORRUPT alarm for member {member:x}, though {why}",
+                "entry {} raises a CORRUPT alarm for member {member:x}, although {why}",
                 entry.index
             );
             report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), entry.at), text);

@@ -151,7 +151,7 @@ fn what(
     }
     if let Some(difference) = of(known.member) {
         let who = describe::member(history, known.member);
-        return format!("a part where {who} is wrong, namely {}", difference.what);
+        return format!("a part of the state in which {who} is wrong, namely {}", difference.what);
     }
     let state = |member: MemberIndex| {
         let samples = internals.samples.iter().filter(|it| it.member == member);

@@ -37,8 +37,8 @@ pub(super) fn check(
         let exemption = health.grant(Exemption::ExpiryInFlight, entry.at).filter(|_| is_in_flight);
         if report.is_owed(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
-                "the expiry of lease {id} at index {} has no effect, though its leader knew by \
-                 then that authentication is enabled",
+                "the expiry of lease {id} at index {} has no effect: the leader proposed it \
+                 without credentials, although it knew by then that authentication was enabled",
                 entry.index
             );
             report.find(Rule::ExpiryRefused, Evidence::internal(Vec::new(), entry.at), text);

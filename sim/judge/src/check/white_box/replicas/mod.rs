@@ -195,8 +195,10 @@ impl FromModel {
                 continue;
             }
             let who = describe::member(history, member);
-            let text =
-                format!("after entry {index} {who} differs from what the log implies in {what}");
+            let text = format!(
+                "after entry {index}, {who} differs from the state that the log implies, in \
+                 {what}"
+            );
             let evidence = Evidence::internal(vec![member], at);
             report.find(Rule::ModelDivergence, evidence, text);
         }

@@ -142,8 +142,8 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         report.count(&[Rule::FalseAlarm], 1);
         if most < quota {
             let text = format!(
-                "entry {} raises a NOSPACE alarm for member {member:x}, though its database can \
-                 have at most {most} bytes of a quota of {quota}",
+                "entry {} raises a NOSPACE alarm for member {member:x}, although the database \
+                 can have at most {most} bytes and the quota is {quota} bytes",
                 alarm.index
             );
             return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);
@@ -169,14 +169,16 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
         if most < quota && is_real && (readers > 0 || has_paused) {
             return report.not_checked(
-                "NOSPACE alarms: etcd may grow during a snapshot or a long compaction",
+                "NOSPACE alarms: etcd's database may grow without a known bound during a \
+                 snapshot or a long compaction",
             );
         }
         report.count(&[Rule::FalseAlarm], 1);
         if most < quota {
             let text = format!(
-                "entry {} raises a NOSPACE alarm for member {member:x}, though with its \
-                 compactions the database needs at most {most} bytes of a quota of {quota}",
+                "entry {} raises a NOSPACE alarm for member {member:x}, although the database \
+                 needs at most {most} bytes if it reuses compacted pages, and the quota is \
+                 {quota} bytes",
                 alarm.index
             );
             return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);

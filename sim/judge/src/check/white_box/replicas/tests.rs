@@ -142,23 +142,24 @@ fn members_agree_with_the_model() {
         ),
         (
             |run| run.samples[0].keys[0].version = 1,
-            "after entry 2 n1 differs from what the log implies in its keys: \"a\"=\"2\" created 2 \
-             modified 3 version 1 instead of \"a\"=\"2\" created 2 modified 3 version 2",
+            "after entry 2, n1 differs from the state that the log implies, in its keys: \
+             \"a\"=\"2\" created 2 modified 3 version 1 instead of \"a\"=\"2\" created 2 \
+             modified 3 version 2",
         ),
         (
             |run| run.samples[0].keys.clear(),
-            "after entry 2 n1 differs from what the log implies in its keys: \"a\"=\"2\" created 2 \
-             modified 3 version 2 is missing",
+            "after entry 2, n1 differs from the state that the log implies, in its keys: \
+             \"a\"=\"2\" created 2 modified 3 version 2 is missing",
         ),
         (
             |run| run.samples[0].leases.push((7, 10)),
-            "after entry 2 n1 differs from what the log implies in its leases: lease 7 of 10 s \
-             should not be there",
+            "after entry 2, n1 differs from the state that the log implies, in its leases: lease \
+             7 of 10 s should not be there",
         ),
         (
             |run| run.samples[0].compact_revision = 2,
-            "after entry 2 n1 differs from what the log implies in its compact revision: 2 instead \
-             of -1",
+            "after entry 2, n1 differs from the state that the log implies, in its compact \
+             revision: 2 instead of -1",
         ),
     ] {
         assert_eq!(broken(corrupt), [("model-divergence".to_owned(), expected.to_owned())]);
@@ -233,7 +234,7 @@ fn equal_hash_requests_get_equal_replies() {
     assert_eq!(findings.len(), 1);
     assert_eq!(
         findings[0].explanation,
-        "at revision 5, compacted at 3, n3 hashes to 78 and n1 to 77"
+        "at revision 5 with compact revision 3, the hash of n3 is 78, but the hash of n1 is 77"
     );
 }
 

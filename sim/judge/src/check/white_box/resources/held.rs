@@ -43,7 +43,7 @@ impl Process<'_> {
                 if samples.iter().all(|it| count(&it.held) > 0) {
                     let quiet = last.at.since(period.healed).as_millis();
                     let text = format!(
-                        "still has {what}, {quiet} ms after the last fault: {}",
+                        "still has {} {what}, {quiet} ms after the last fault",
                         count(&last.held)
                     );
                     return self.find(Rule::LeftBehind, last, &text, report);

@@ -144,10 +144,10 @@ impl Process<'_> {
             report.count(&[Rule::QuotaExceeded], 1);
             if has_put(operation) {
                 let text = format!(
-                    "has a database of {} bytes, above its quota of {}, and acknowledges {}",
+                    "has a database of {} bytes, above its quota of {}, and acknowledges \
+                     {operation}",
                     above.database_bytes,
-                    above.quota_bytes.unwrap_or_default(),
-                    operation
+                    above.quota_bytes.unwrap_or_default()
                 );
                 return self.find(Rule::QuotaExceeded, above, &text, report);
             }

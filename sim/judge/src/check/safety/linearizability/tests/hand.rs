@@ -41,8 +41,8 @@ fn a_read_after_a_write_must_see_it() {
     let outcome = check(&script.history, Some(&script.internals), 1_000);
     assert_eq!(
         outcome.report.findings[0].explanation,
-        "op 1 (get a) returned revision 1, though op 0 (put a = 1) had reached revision 2 and \
-         returned 0.010 ms before the former was invoked"
+        "op 1 (get a) returned revision 1, although op 0 (put a = 1) had returned revision 2 and \
+         had completed 0.010 ms before op 1 began"
     );
     assert_eq!(outcome.report.findings[0].operations, [OpId(0), OpId(1)]);
 }

@@ -31,8 +31,10 @@ impl WatchState<'_> {
             reason => is_auth_error(reason) && uses_authentication(self.history),
         };
         if !fits {
-            let text =
-                format!("it was cancelled without a valid reason: {}", words::message(message));
+            let text = format!(
+                "the watch was cancelled without a valid reason: {}",
+                words::message(message)
+            );
             self.violate(Rule::CancelReason, text);
         }
     }
@@ -50,16 +52,18 @@ impl WatchState<'_> {
         let is_needed = self.has_diverged || self.next < compacted || may_be_between;
         if !is_needed {
             let text = format!(
-                "it was cancelled for compaction up to {compacted}, but needs only revisions from \
-                 {} on",
+                "the watch was cancelled because of a compaction at revision {compacted}, but it \
+                 needs only the revisions from {} on",
                 self.next
             );
             self.violate(Rule::CancelReason, text);
         }
         let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
         if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > self.now)) {
-            let text =
-                format!("it was cancelled for compaction up to {compacted}, which never happened");
+            let text = format!(
+                "the watch was cancelled because of a compaction at revision {compacted}, which \
+                 never happened"
+            );
             self.violate(Rule::CancelReason, text);
         }
     }

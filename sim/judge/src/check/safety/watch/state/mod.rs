@@ -104,9 +104,9 @@ fn is_confirmation(message: &WatchMessage) -> bool {
 /// Which fields of a response contradict each other, if any.
 fn malformation(message: &WatchMessage) -> Option<&'static str> {
     if !message.canceled && (message.compact_revision != 0 || !message.cancel_reason.is_empty()) {
-        return Some("which gives a reason but cancels nothing");
+        return Some("which has a cancel reason or a compact revision but is no cancellation");
     }
-    (message.fragment && message.events.is_empty()).then_some("a fragment without events")
+    (message.fragment && message.events.is_empty()).then_some("which is a fragment without events")
 }
 
 fn describe_event(event: &Event) -> String {
@@ -166,11 +166,14 @@ impl<'a> WatchState<'a> {
         match (self.stage, message.created) {
             (WatchPhase::Requested, true) => self.create(message),
             (WatchPhase::Requested, false) => {
-                self.violate(Rule::CreatedFirst, "its first message is not `created`");
+                self.violate(
+                    Rule::CreatedFirst,
+                    "the first response of the watch is not `created`",
+                );
                 self.stage = WatchPhase::Open;
             }
             (WatchPhase::Open, true) => {
-                self.violate(Rule::CreatedFirst, "it was created twice");
+                self.violate(Rule::CreatedFirst, "the watch received `created` twice");
             }
             (WatchPhase::Open, false) => {}
             (WatchPhase::Cancelled, false) if is_confirmation(message) => {
@@ -178,8 +181,10 @@ impl<'a> WatchState<'a> {
                 return;
             }
             (WatchPhase::Cancelled | WatchPhase::Closed, _) => {
-                let text =
-                    format!("after its cancellation it received \"{}\"", words::message(message));
+                let text = format!(
+                    "after its cancellation, the watch received \"{}\"",
+                    words::message(message)
+                );
                 self.violate(Rule::AfterCancel, text);
                 return;
             }
@@ -191,7 +196,10 @@ impl<'a> WatchState<'a> {
         }
         self.header(message);
         if message.fragment && !self.watch.fragment {
-            self.violate(Rule::Atomic, "it received a fragment that it did not ask for");
+            self.violate(
+                Rule::Atomic,
+                "the watch received a fragment, although it had not asked for fragments",
+            );
         }
         for event in &message.events {
             self.event(event);
@@ -208,7 +216,7 @@ impl<'a> WatchState<'a> {
         if let Some(what) = malformation(message).filter(|_| !has_imported_watches(self.history)) {
             self.violate(
                 Rule::CancelReason,
-                format!("it received {}, {what}", words::message(message)),
+                format!("the watch received {}, {what}", words::message(message)),
             );
         }
     }
@@ -221,10 +229,16 @@ impl<'a> WatchState<'a> {
         self.stage = WatchPhase::Open;
         self.created = message.revision;
         if self.watch.start_revision < 0 && !message.canceled {
-            self.violate(Rule::NotRefused, "its negative start revision was accepted");
+            self.violate(
+                Rule::NotRefused,
+                "the member accepted the watch, although its start revision is negative",
+            );
         }
         if self.is_empty() && !message.canceled {
-            self.violate(Rule::NotRefused, "its empty range was accepted");
+            self.violate(
+                Rule::NotRefused,
+                "the member accepted the watch, although its key range is empty",
+            );
         }
         if self.watch.start_revision == 0 {
             self.first = message.revision + 1;
@@ -252,16 +266,20 @@ impl<'a> WatchState<'a> {
     fn header(&mut self, message: &WatchMessage) {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
-                let text =
-                    format!("its compaction response is malformed: {}", words::message(message));
+                let text = format!(
+                    "the response that cancels the watch for a compaction is malformed: {}",
+                    words::message(message)
+                );
                 self.violate(Rule::CancelReason, text);
             }
             return;
         }
         let newest_event = message.events.iter().map(|event| event.kv.mod_revision).max();
         if newest_event.is_some_and(|newest| newest > message.revision) {
-            let text =
-                format!("a header's revision is below an event's: {}", words::message(message));
+            let text = format!(
+                "a response has an event that is newer than the revision in its header: {}",
+                words::message(message)
+            );
             self.violate(Rule::WatchHeader, text);
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
@@ -270,8 +288,10 @@ impl<'a> WatchState<'a> {
         let batch = self.history.settings.watch_batch_revisions as i64;
         let is_batch = newest_event.is_some() && message.revision - delivered >= batch;
         if message.revision < self.header && !message.created && !is_batch {
-            let text =
-                format!("the header revision fell to {} from {}", message.revision, self.header);
+            let text = format!(
+                "the revision in the headers of the responses fell to {} from {}",
+                message.revision, self.header
+            );
             self.violate(Rule::WatchHeader, text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
@@ -284,7 +304,8 @@ impl<'a> WatchState<'a> {
             let earliest_time = timeline.earliest_time(message.revision);
             if earliest_time.is_none_or(|earliest_time| earliest_time > self.now) {
                 let text = format!(
-                    "a header says revision {}, which cannot have existed then",
+                    "the header of a response has revision {}, which cannot have existed at that \
+                     time",
                     message.revision
                 );
                 self.violate(Rule::WatchHeader, text);
@@ -302,7 +323,7 @@ impl<'a> WatchState<'a> {
             } else {
                 "which its filter excludes"
             };
-            let text = format!("it received {}, {why}", describe_event(event));
+            let text = format!("the watch received {}, {why}", describe_event(event));
             self.violate(Rule::Filter, text);
             return;
         }
@@ -324,12 +345,12 @@ impl<'a> WatchState<'a> {
     fn position(&mut self, event: &Event) {
         let revision = event.kv.mod_revision;
         let (rule, instead) = if revision < self.first {
-            (
-                Rule::Resumable,
-                format!("though it must receive changes from revision {} on", self.first),
-            )
+            (Rule::Resumable, format!("although it starts at revision {}", self.first))
         } else if revision <= self.progress {
-            (Rule::Bookmarkable, format!("after a progress notification at {}", self.progress))
+            (
+                Rule::Bookmarkable,
+                format!("after a progress notification for revision {}", self.progress),
+            )
         } else {
             let Some((last, is_complete)) = self.last else { return };
             if revision < last {
@@ -345,7 +366,7 @@ impl<'a> WatchState<'a> {
             }
         };
         self.has_diverged = true;
-        let text = format!("it received {} {instead}", describe_event(event));
+        let text = format!("the watch received {} {instead}", describe_event(event));
         self.violate(rule, text);
     }
 
@@ -364,7 +385,10 @@ impl<'a> WatchState<'a> {
         if !fits {
             self.violate(
                 Rule::IsCreate,
-                format!("it received an impossible event: {}", describe_event(event)),
+                format!(
+                    "the watch received an event whose fields are inconsistent: {}",
+                    describe_event(event)
+                ),
             );
         }
         if event.prev_kv.is_some() && !self.watch.prev_kv {
@@ -388,7 +412,7 @@ impl<'a> WatchState<'a> {
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.owed_before(revision) {
             let text = format!(
-                "it received {} but missed the earlier change of {:?} at revision {}",
+                "the watch received {} but missed the earlier change of {:?} at revision {}",
                 describe_event(event),
                 skipped.kv.key,
                 skipped.kv.mod_revision
@@ -423,11 +447,11 @@ impl<'a> WatchState<'a> {
             let (rule, text) = match all.iter().any(is_same) {
                 true => (
                     Rule::Ordered,
-                    format!("it received {} before {instead}", describe_event(event)),
+                    format!("the watch received {} before {instead}", describe_event(event)),
                 ),
                 false => (
                     Rule::WrongEvent,
-                    format!("it received {} instead of {instead}", describe_event(event)),
+                    format!("the watch received {} instead of {instead}", describe_event(event)),
                 ),
             };
             self.violate(rule, text);
@@ -435,7 +459,8 @@ impl<'a> WatchState<'a> {
         if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > self.now)
             && !self.has_diverged
         {
-            let text = format!("it received {} before that write happened", describe_event(event));
+            let text =
+                format!("the watch received {} before that write happened", describe_event(event));
             self.violate(Rule::WrongEvent, text);
         }
         self.previous(event, timeline);
@@ -501,7 +526,8 @@ impl<'a> WatchState<'a> {
             self.missed.get_or_insert(revision);
             let keys = Vec::from_iter(self.of_last.iter().map(|(key, _)| key));
             let text = format!(
-                "a response ended in the middle of revision {revision}, with only the changes of {}",
+                "a response ended in the middle of revision {revision}, with only the changes of \
+                 {}",
                 words::cut(&format!("{keys:?}"), 70)
             );
             self.violate(Rule::Atomic, text);
@@ -515,7 +541,10 @@ impl<'a> WatchState<'a> {
             self.violate(Rule::Bookmarkable, "a progress notification contains events");
         }
         if self.last.is_some_and(|(last, _)| reported < last) {
-            let text = format!("a progress notification at {reported} followed a later event");
+            let text = format!(
+                "a progress notification for revision {reported} arrived after an event of a \
+                 later revision"
+            );
             self.violate(Rule::Bookmarkable, text);
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).

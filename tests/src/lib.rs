@@ -5,6 +5,7 @@ pub use scripts::peers;
 #[cfg(test)]
 mod backend;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod bolt;
 
 #[cfg(test)]
@@ -17,14 +18,17 @@ mod database;
 mod driven;
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod hex;
 
 #[cfg(test)]
 mod histories;
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod mapped;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod stored;
 
 #[cfg(test)]

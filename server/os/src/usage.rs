@@ -47,6 +47,7 @@ fn memory(process: impl Display) -> Option<[u64; 3]> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

@@ -30,7 +30,9 @@ mod nights;
 mod profiles;
 #[cfg(test)]
 mod rehearsals;
+// All of these tests need the sandbox.
 #[cfg(test)]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod runbooks;
 #[cfg(test)]
 mod verdicts;
@@ -97,6 +99,22 @@ fn eventually(holds: impl Fn() -> bool) -> bool {
         std::thread::sleep(std::time::Duration::from_millis(10));
         holds()
     })
+}
+
+/// Whether the sandbox works on this machine. If not, the calling test is reported as skipped.
+fn has_sandbox() -> bool {
+    detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.to_string())).is_ok()
+}
+
+/// The `detcd` that was built with these tests. If it is missing or cannot run on this system, the
+/// calling test is reported as skipped.
+fn runnable_detcd() -> Option<PathBuf> {
+    let detcd = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("detcd");
+    if cfg!(target_os = "linux") && detcd.is_file() {
+        return Some(detcd);
+    }
+    skip("it needs Linux, and the detcd that `cargo build --bin detcd` builds");
+    None
 }
 
 fn interrupt(child: &Child) {

@@ -4,5 +4,6 @@
 mod crash;
 mod damage;
 mod fixtures;
+#[cfg(target_os = "linux")]
 mod reader;
 mod script;

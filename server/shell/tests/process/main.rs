@@ -1,5 +1,6 @@
 //! End-to-end tests of the binaries: starting them, using them with etcd's own tools, killing them,
 //! and swapping them with real etcd in both directions.
+#![cfg(target_os = "linux")]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
 mod alerts;

@@ -314,7 +314,6 @@ fn a_plan_starts_no_command_of_this_machine_unasked() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_served_cluster_records_a_stranger_until_it_is_interrupted() {
     let etcd = scripts::peers::etcd();

@@ -4,9 +4,7 @@ mod answers;
 mod causes;
 mod endpoints;
 
-use std::path::Path;
-
-use super::{Workdir, skip, text};
+use super::{Workdir, runnable_detcd, text};
 
 /// What a command has printed and exported.
 struct Measured {
@@ -213,10 +211,7 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
 
 #[test]
 fn the_kubernetes_profile_runs_every_phase() {
-    let detcd = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("detcd");
-    if !detcd.is_file() {
-        return skip("no detcd is built. `cargo build --bin detcd` gets one.");
-    }
+    let Some(detcd) = runnable_detcd() else { return };
     let workdir = Workdir::new("profile");
     let server = format!("detcd={}", detcd.display());
     let size = ["--load=keys=1100", "--members=1", "--seeds=1..1", "--csv=figures.csv"];

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Deserializer, Value};
 
 use super::rehearsals::detcd;
-use super::{Workdir, eventually, interrupt, text};
+use super::{Workdir, eventually, has_sandbox, interrupt, text};
 
 const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
 
@@ -66,6 +66,7 @@ fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
         ("bench --outages --zones a=1 --load 20/s,watchers=0 --seeds 1..1 --fail-on caveats", 0),
         ("rehearse --backup good", 8),
         ("bisect good ./unbuilt --failure-rate 95%", 125),
+        #[cfg(target_os = "linux")]
         ("serve bad", 7),
     ] {
         let child = spawn(&workdir, &format!("{line} --json --junit it.xml"));
@@ -128,6 +129,9 @@ fn the_statistics_of_a_sweep_say_that_it_was_interrupted() {
 
 #[test]
 fn a_step_of_an_interrupted_rehearsal_is_undecided_though_its_runs_have_passed() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = workdir("interrupted-rehearsal");
     let options = "--members 1 --seeds 1..10000 -j1 --out out --json --junit it.xml";
     let line = format!("rehearse --server {} {options}", detcd());
@@ -140,6 +144,9 @@ fn a_step_of_an_interrupted_rehearsal_is_undecided_though_its_runs_have_passed()
 
 #[test]
 fn a_signal_also_ends_the_programs_that_a_command_waits_for() {
+    if cfg!(not(target_os = "linux")) {
+        return super::skip("detsim finds its descendants through Linux's /proc");
+    }
     let workdir = workdir("descendants");
     workdir.executable("slow", "#!/bin/sh\nsleep 600 &\necho $! >pid\nwait\n");
     let mut child = spawn(&workdir, "run good --world process --server etcd=./slow");

@@ -8,7 +8,7 @@ use detsim::Json;
 use detsim_record::{MemberIndex, RunRecord};
 use detsim_reports::story::{MemberState, MemberTimelines};
 
-use super::{Workdir, skip, text};
+use super::{Workdir, runnable_detcd, text};
 
 /// A member loses its disk, and the value with it.
 const LOST: &str = "cluster n1 heartbeat-interval=50 election-timeout=500\nstart all\n\
@@ -91,10 +91,7 @@ fn check_real(name: &str, program: &Path) {
 
 #[test]
 fn detcd_processes_keep_logs_and_data_directories() {
-    let detcd = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("detcd");
-    if !detcd.is_file() {
-        return skip("no detcd is built. `cargo build --bin detcd` gets one.");
-    }
+    let Some(detcd) = runnable_detcd() else { return };
     check_real("detcd", &detcd);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of `detsim rehearse --to`, and of the advice about emptied members. `tests/advice.py`
 //! follows the same advice on real processes.
 
-use super::{Done, FIXTURES, Workdir, detcd, write};
+use super::{Done, FIXTURES, Workdir, detcd, has_sandbox, write};
 
 const GUARD: &str = "ExecStartPre=/usr/bin/test -d /var/lib/etcd/member\n";
 
@@ -19,6 +19,9 @@ fn change(name: &str, [old, new]: [&str; 2], options: &str) -> Done {
 
 #[test]
 fn a_new_address_must_be_announced_before_the_restart() {
+    if !has_sandbox() {
+        return;
+    }
     let options = format!("--only settings --server {}", detcd());
     let steps = ["safe only with the steps below", "etcdctl member update", "you can roll back"];
     let done = change("address", ["10.1.0.", "10.2.0."], &options);
@@ -114,6 +117,9 @@ fn a_patch_that_makes_another_step_fail_is_not_advised() {
 
 #[test]
 fn what_the_files_do_not_show_is_listed_and_is_no_defect() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("change-unseen");
     let line = format!("rehearse e.service --only quota --server {}", detcd());
     let unit = sound("etcd.service").replace("--auto-compaction-retention 1h", "--max-wals 5");

@@ -6,7 +6,7 @@ mod score;
 
 use std::path::Path;
 
-use super::{Workdir, text};
+use super::{Workdir, has_sandbox, text};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 
@@ -116,6 +116,9 @@ fn a_certificate_without_its_members_address_fails_the_first_start() {
 
 #[test]
 fn a_container_without_a_volume_loses_its_data_and_two_on_one_volume_do_not_start() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-volumes");
     let line = format!("rehearse c.yaml --only full-restart --server {}", detcd());
     write(&workdir, "c.yaml", fixture("compose/compose.yaml").replace(":/data]", ":/other]"));
@@ -166,6 +169,9 @@ fn restore(workdir: &Workdir, backup: &str) -> Done {
 
 #[test]
 fn a_real_snapshot_is_restored_with_the_live_keys_that_etcdutl_counts() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-backup");
     let status = std::fs::read(format!("{FIXTURES}/database/3.6/STATUS")).unwrap();
     let status: serde_json::Value = serde_json::from_slice(&status).unwrap();
@@ -178,6 +184,9 @@ fn a_real_snapshot_is_restored_with_the_live_keys_that_etcdutl_counts() {
 
 #[test]
 fn a_bumped_backup_is_no_alarm_a_downgrade_is_a_warning_and_no_value_is_shown() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-kinds");
     restore(&workdir, "@/deployments/backups/bumped.db").assert(0, &["steps: 2 passed"]);
     restore(&workdir, "@/deployments/backups/downgrading.db")
@@ -196,6 +205,9 @@ fn a_bumped_backup_is_no_alarm_a_downgrade_is_a_warning_and_no_value_is_shown() 
 
 #[test]
 fn a_data_directory_is_restored_with_a_warning_and_left_as_it_is() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-directory");
     let mut database = std::fs::read(format!("{FIXTURES}/directories/3.5.16-promoted/db")).unwrap();
     // The fixture is stored without its trailing zeros.
@@ -226,6 +238,9 @@ fn a_backup_belongs_to_no_cluster_that_was_founded_on_empty_disks() {
 
 #[test]
 fn a_bad_backup_has_its_own_exit_code_and_a_report() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-bad");
     let snapshot = std::fs::read(format!("{FIXTURES}/database/3.6/snapshot.db")).unwrap();
     write(&workdir, "cut.db", &snapshot[..snapshot.len() / 2]);
@@ -260,6 +275,9 @@ fn the_loop_world_says_which_flags_it_does_not_act_on() {
 
 #[test]
 fn an_expired_certificate_excuses_a_cluster_from_recovering_and_a_wrong_name_does_not() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-excuse");
     let run = |fault: &str| {
         let script = format!(
@@ -282,6 +300,9 @@ fn an_expired_certificate_excuses_a_cluster_from_recovering_and_a_wrong_name_doe
 
 #[test]
 fn a_step_that_hangs_on_a_missing_file_is_undecided_and_names_it() {
+    if !has_sandbox() {
+        return;
+    }
     let workdir = Workdir::new("rehearse-guess");
     write(
         &workdir,

@@ -7,7 +7,7 @@ use std::process::Command;
 use detsim::Json;
 use detsim_record::RunRecord;
 
-use super::{Workdir, skip, text};
+use super::{Workdir, has_sandbox, text};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/verdicts");
 
@@ -20,10 +20,6 @@ fn assert_ends(workdir: &Workdir, name: &str, options: &str, (code, words): (i32
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{name} {options}:\n{printed}");
     assert!(printed.contains(words), "{name} {options} lacks `{words}`:\n{printed}");
-}
-
-fn has_sandbox() -> bool {
-    detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.to_string())).is_ok()
 }
 
 fn on(etcd: &Path) -> String {

@@ -1,5 +1,6 @@
 //! Tests that a bundle carries a run to another machine, and that a damaged bundle does no harm.
 
+use super::super::has_sandbox;
 use super::{
     SCENARIO, Workdir, assert_prints, failed_in_the_sandbox, printed, read, shell, skip, write,
 };
@@ -14,8 +15,8 @@ fn trace(printed: &str) -> &str {
 
 #[test]
 fn a_bundle_asks_first_and_brings_its_files_or_says_which_differ() {
-    if let Err(why) = detsim_sandbox::probe() {
-        return skip(&why.to_string());
+    if !has_sandbox() {
+        return;
     }
     let workdir = Workdir::new("bundled-files");
     write(&workdir, "it.scenario", READER);
@@ -49,7 +50,7 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
     assert_prints(&workdir, "replay it.bundle", "expected value=2");
     assert_prints(&workdir, "shrink it.bundle", "# Shrunk to 1 member");
     for (change, expected) in [
-        ("head -c -4 ../it.bundle", "the bundle is damaged"),
+        ("head -c $(($(wc -c <../it.bundle) - 4)) ../it.bundle", "the bundle is damaged"),
         ("echo text", "the bundle is damaged"),
         (
             "printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .",

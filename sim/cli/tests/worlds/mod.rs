@@ -32,6 +32,8 @@ fn assert_prints(workdir: &Workdir, line: &str, expected: &str) {
 fn shell(workdir: &Workdir, script: &str) -> String {
     let mut bash = std::process::Command::new("bash");
     bash.args(["-ec", &format!("exec 2>&1\n{script}")]).current_dir(&workdir.0);
+    // Otherwise the `tar` of macOS adds entries for extended attributes.
+    bash.env("COPYFILE_DISABLE", "1");
     let output = bash.env("DETSIM", env!("CARGO_BIN_EXE_detsim")).output().unwrap();
     assert!(output.status.success(), "{script}\n{}", text(&output.stdout));
     text(&output.stdout)

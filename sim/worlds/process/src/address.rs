@@ -159,8 +159,6 @@ fn probe(port: u16) -> rustix::io::Result<OwnedFd> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
-
     use super::*;
 
     #[test]
@@ -168,7 +166,7 @@ mod tests {
     fn a_probe_that_stays_open_keeps_no_member_from_its_port() {
         let addresses = Addresses::find().unwrap();
         let _inherited = probe(addresses.base).unwrap();
-        let _member = TcpListener::bind(addresses.peer(MemberIndex(0))).unwrap();
+        let _member = std::net::TcpListener::bind(addresses.peer(MemberIndex(0))).unwrap();
         assert!(!is_free(addresses.base));
     }
 

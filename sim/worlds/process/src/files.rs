@@ -131,6 +131,7 @@ fn copy_sparsely(from: &File, to: &File) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    #[cfg(target_os = "linux")]
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
@@ -145,6 +146,8 @@ mod tests {
         copy_directory(&scratch.join("from"), &scratch.join("to")).unwrap();
         let copy = scratch.join("to/wal/0.wal");
         assert!(fs::read(&copy).unwrap() == bytes);
+        // The file system of macOS may fill small holes.
+        #[cfg(target_os = "linux")]
         assert!(fs::metadata(&copy).unwrap().blocks() * 512 < 1 << 20);
         drop(scratch);
         assert!(!copy.exists());

@@ -11,6 +11,7 @@ mod owner;
 mod pipe;
 mod tap;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -52,7 +52,10 @@ fn image() -> Result<File, Unavailable> {
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 fn image() -> Result<File, Unavailable> {
     use std::env::consts::{ARCH, OS};
-    Err(Unavailable(format!("run on {OS} on {ARCH}, only on Linux on x86-64")))
+    Err(Unavailable(format!(
+        "run on this machine ({OS}, {ARCH}). Use a machine or VM with Linux on x86-64, as \
+         docs/sandbox.md describes"
+    )))
 }
 
 /// The path by which other processes open a file descriptor of this one.

@@ -9,6 +9,7 @@
 #   etcd RELEASE...        these releases, with etcdctl and etcdutl
 #   go NAME...             our Go programs in these directories of scripts/
 #   conda PACKAGE PROGRAM...       programs of a package from conda-forge
+#   rust VERSION TARGET    a toolchain from conda-forge for cross-compiling, as $TOOLS/rust-TARGET
 #   debian PROGRAM[=PACKAGE]...    programs from the system's packages, with sudo if necessary
 #   python                 Python, with its module venv
 #   given PROGRAM...       go or micromamba, with which a step installs what it needs
@@ -22,6 +23,15 @@ mkdir -p "$TOOLS"
 
 unavailable() { echo "need: $*" >&2 && exit 75; }
 require() { command -v "$1" >/dev/null || unavailable "$2 needs $1, which is not installed"; }
+
+# Installs the packages $2... of conda-forge in a directory named $1, and sets `prefix` to its path.
+conda_install() {
+    prefix=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/$1
+    [ ! -e "$prefix/complete" ] || return 0
+    require micromamba "$2"
+    micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "${@:2}"
+    touch "$prefix/complete"
+}
 
 # Jobs that run side by side must not install the same thing at once.
 exec 9>"$TOOLS/.$1.lock"
@@ -44,13 +54,12 @@ case $1 in
         done
         ;;
     conda)
-        prefix=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/${2/=/-}
-        if [ ! -e "$prefix/complete" ]; then
-            require micromamba "$2"
-            micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$2"
-            touch "$prefix/complete"
-        fi
+        conda_install "${2/=/-}" "$2"
         for name in "${@:3}"; do ln -sf "$(realpath -e "$prefix/bin/$name")" "$TOOLS/$name"; done
+        ;;
+    rust)
+        conda_install "rust-$2-$3" "rust=$2" "rust-std-$3=$2"
+        ln -sfn "$prefix" "$TOOLS/rust-$3"
         ;;
     debian)
         missing=()

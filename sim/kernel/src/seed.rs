@@ -74,11 +74,6 @@ impl Streams {
         Streams { seed, branches: Arc::default() }
     }
 
-    /// The seed itself.
-    pub fn seed(&self) -> u64 {
-        self.seed
-    }
-
     /// The stream of this name, from its beginning. Names are paths: `network`,
     /// `disk/n1`, `workload/0/client/3`.
     pub fn stream(&self, name: &str) -> Stream {

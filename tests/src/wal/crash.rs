@@ -32,7 +32,7 @@ fn perform(script: &Script, seed: u64) -> (VirtualDisk, Vec<Promise>) {
     for (at, write) in script.writes.iter().enumerate() {
         let number = LogNumber(at as u64 + 1);
         writer.append(number, write).unwrap();
-        if write.needs_sync() {
+        if !matches!(write, detcd::storage::log::LogWrite::Save { sync: false, .. }) {
             owed = Some(script.records_after[at]);
         }
         if at + 1 == script.writes.len() || rng.below(3) > 0 {

@@ -56,7 +56,7 @@ fn used(bytes: &[u8]) -> usize {
 }
 
 fn assert_clear(error: &WalError, what: &str) {
-    assert!(error.file().is_some(), "{what}: the error names no file: {error:?}");
+    assert!(file_of(error).is_some(), "{what}: the error names no file: {error:?}");
     assert!(error.to_string().len() > 10, "{what}: the error names no cause: {error:?}");
 }
 
@@ -111,5 +111,28 @@ fn a_short_segment_gives_a_prefix_or_is_refused_with_file_and_cause() {
                 }
             }
         }
+    }
+}
+
+/// The file or directory that the error is about.
+fn file_of(error: &WalError) -> Option<&str> {
+    match error {
+        WalError::Io { path, .. } | WalError::Locked { path } => Some(path),
+        WalError::NoFile { dir } | WalError::AlreadyExists { dir } => Some(dir),
+        WalError::Checksum { file, .. }
+        | WalError::UnexpectedEof { file, .. }
+        | WalError::ConflictingMetadata { file }
+        | WalError::NoMetadata { file }
+        | WalError::SnapshotMismatch { file }
+        | WalError::Gap { file, .. }
+        | WalError::UnexpectedKind { file, .. }
+        | WalError::Damaged { file, .. } => Some(file),
+        WalError::Refused { cause, .. } => file_of(cause),
+        WalError::NoSegment { .. }
+        | WalError::Sequence { .. }
+        | WalError::SnapshotNotFound { .. }
+        | WalError::MissingConfState { .. }
+        | WalError::NotCreated { .. }
+        | WalError::Failed => None,
     }
 }

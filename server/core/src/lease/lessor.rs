@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    CHECKPOINT_INTERVAL, CheckpointStorage, LeaseId, LessorConfig, RenewError, SCAN_INTERVAL,
-    SPREAD_LEASES_MIN, SPREAD_PER_SECOND, TimeToLive,
+    CHECKPOINT_INTERVAL, CheckpointStorage, LeaseId, LessorConfig, RenewError, SPREAD_LEASES_MIN,
+    SPREAD_PER_SECOND, TimeToLive,
 };
 use crate::api::ApiError;
 use crate::api::check::TTL_SECONDS_MAX;
@@ -25,7 +25,6 @@ pub struct Lessor {
     looks: BTreeSet<(Monotonic, LeaseId)>,
     /// When to checkpoint each lease; empty unless primary.
     checkpoints: BTreeSet<(Monotonic, LeaseId)>,
-    last_scan: Option<Monotonic>,
     /// Sum of the digests of all leases.
     digest: u64,
 }
@@ -76,7 +75,7 @@ impl Lessor {
             leases: BTreeMap::new(),
             looks: BTreeSet::new(),
             checkpoints: BTreeSet::new(),
-            last_scan: None,
+
             digest: 0,
         }
     }
@@ -313,7 +312,6 @@ impl Lessor {
     /// Takes up to `limit` expired leases in order of expiry; each is due again after the retry
     /// interval, unless it is revoked. None unless primary.
     pub fn expired(&mut self, now: Monotonic, limit: usize) -> Vec<LeaseId> {
-        self.last_scan = Some(now);
         if self.defect.is(Defect::LeaseQueueGrows) {
             let Lessor { looks, leases, .. } = self;
             looks.retain(|(look, id)| {
@@ -344,17 +342,6 @@ impl Lessor {
     /// When the next lease expires or is reported again; none unless primary.
     pub fn next_expiry(&self) -> Option<Monotonic> {
         self.looks.first().map(|(look, _)| *look)
-    }
-
-    /// When to call `expired` and `due_checkpoints` next. As in etcd, scans fall on multiples of
-    /// the scan interval since startup, but those with nothing to do are skipped.
-    pub fn next_scan(&self) -> Option<Monotonic> {
-        let next = self.next_expiry().into_iter().chain(self.next_checkpoint()).min()?;
-        let interval = SCAN_INTERVAL.as_nanos() as u64;
-        let round = |at: Monotonic| at.as_nanos().div_ceil(interval).saturating_mul(interval);
-        let after_last =
-            self.last_scan.map_or(0, |last| (last.as_nanos() / interval + 1) * interval);
-        Some(Monotonic::from_nanos(round(next).max(after_last)))
     }
 
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Monotonic) {

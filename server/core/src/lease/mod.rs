@@ -27,8 +27,6 @@ pub const SPREAD_LEASES_MIN: usize = 1000;
 pub const SPREAD_PER_SECOND: usize = 750;
 /// How often the remaining TTL of a longer lease is checkpointed.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
-/// The maximum number of leases in one checkpoint entry.
-pub const CHECKPOINT_BATCH: usize = 1000;
 
 /// The lessor's settings.
 #[derive(Clone, Copy, Debug)]

@@ -117,7 +117,7 @@ fn only_the_primary_has_deadlines() {
     let mut lessor = lessor();
     lessor.grant(1, 5, at(0)).unwrap();
     assert!(lessor.expired(at(100), 10).is_empty());
-    assert_eq!((lessor.next_expiry(), lessor.next_scan()), (None, None));
+    assert_eq!(lessor.next_expiry(), None);
     assert_eq!(left(&lessor, 1, at(0)), None);
     lessor.promote(at(100), SECOND);
     assert!(lessor.is_primary());
@@ -129,7 +129,7 @@ fn only_the_primary_has_deadlines() {
 }
 
 #[test]
-fn scans_are_aligned_to_the_interval_and_limited_in_size() {
+fn scans_are_limited_in_size() {
     let half = |count: u64| Monotonic::from_nanos(count * 500_000_000);
     let mut lessor = lessor();
     lessor.promote(at(0), Duration::ZERO);
@@ -137,11 +137,11 @@ fn scans_are_aligned_to_the_interval_and_limited_in_size() {
     for id in 1..=700 {
         lessor.grant(id, 2, granted).unwrap();
     }
-    assert_eq!(lessor.next_scan(), Some(half(7)), "3.2 s, rounded up");
+    assert_eq!(lessor.next_expiry(), Some(granted.after(2 * SECOND)));
     assert_eq!(lessor.expired(half(7), SCAN_LIMIT).len(), 500);
-    assert_eq!(lessor.next_scan(), Some(half(8)), "not twice at one point");
+
     assert_eq!(lessor.expired(half(8), SCAN_LIMIT).len(), 200);
-    assert_eq!(lessor.next_scan(), Some(half(21)), "the retry of the first ones");
+    assert_eq!(lessor.next_expiry(), Some(half(21)), "the retry of the first ones");
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn checkpoints_survive_a_change_of_primary() {
     let mut lessor = primary(&[300, 1000]);
     assert_eq!(lessor.next_checkpoint(), Some(at(300)), "only the longer one is checkpointed");
     assert!(lessor.due_checkpoints(at(299), 10).is_empty());
-    assert_eq!(lessor.due_checkpoints(at(300), CHECKPOINT_BATCH), [(2, 700)]);
+    assert_eq!(lessor.due_checkpoints(at(300), 1000), [(2, 700)]);
     assert_eq!(lessor.next_checkpoint(), None);
     lessor.set_checkpoint(2, 700, CheckpointStorage::InDatabase, at(300));
     lessor.set_checkpoint(9, 700, CheckpointStorage::InDatabase, at(300));

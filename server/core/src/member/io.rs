@@ -645,15 +645,6 @@ impl Outputs {
         self.items.drain(..)
     }
 
-    /// Like `drain`, with the items of each broadcast in its place.
-    #[cfg(test)]
-    pub fn drain_items(&mut self) -> impl Iterator<Item = Output> {
-        self.drain().flat_map(|output| match output {
-            Output::Broadcast(all) => all.into_items().collect(),
-            output => vec![output],
-        })
-    }
-
     /// Whether there are no outputs.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()

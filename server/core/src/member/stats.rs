@@ -54,8 +54,6 @@ pub struct MemberStats {
     pub database_bytes: u64,
     /// How much of it is in use.
     pub database_used_bytes: u64,
-    /// The quota, if there is one.
-    pub quota_bytes: Option<u64>,
 }
 
 impl Member {
@@ -88,7 +86,6 @@ impl Member {
             longest_wait: running.waiting.proposals.longest_wait(now),
             database_bytes: size.total_bytes,
             database_used_bytes: size.in_use_bytes,
-            quota_bytes: quota::limit(&running.config),
         })
     }
 }

@@ -30,16 +30,6 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Whether the range contains the key.
-    pub fn contains(&self, key: &[u8]) -> bool {
-        match self {
-            KeyRange::One(one) => *one == key,
-            KeyRange::From(start) => *start <= key,
-            KeyRange::Between(start, end) => *start <= key && key < *end,
-            KeyRange::Empty => false,
-        }
-    }
-
     pub(super) fn bounds(&self) -> Option<Bounds<'a>> {
         match *self {
             KeyRange::One(key) => Some((key, Bound::Included(key))),
@@ -52,14 +42,18 @@ impl<'a> KeyRange<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::{Bound, RangeBounds};
+
     use super::KeyRange;
 
     #[test]
     fn range_ends_mean_what_the_contract_says() {
         let check = |key: &str, end: &[u8], inside: &str| {
-            let range = KeyRange::new(key.as_bytes(), end);
+            let bounds = KeyRange::new(key.as_bytes(), end).bounds();
+            let range = bounds.map(|(start, end)| (Bound::Included(start), end));
+            let contains = |key: &[u8]| range.is_some_and(|range| range.contains(&key));
             let all = ["a", "aa", "b", "c", "\u{7f}"];
-            let found: Vec<_> = all.iter().filter(|k| range.contains(k.as_bytes())).collect();
+            let found: Vec<_> = all.iter().filter(|k| contains(k.as_bytes())).collect();
             let expected: Vec<_> =
                 all.iter().filter(|k| inside.split(' ').any(|i| i == **k)).collect();
             assert_eq!(found, expected, "{key} {end:?}");

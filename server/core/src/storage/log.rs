@@ -94,14 +94,6 @@ impl LogWrite {
     pub fn is_commit(&self) -> bool {
         matches!(self, LogWrite::Save { entries, sync: false, .. } if entries.is_empty())
     }
-
-    /// Whether the write must be synced.
-    pub fn needs_sync(&self) -> bool {
-        match self {
-            LogWrite::Create { .. } | LogWrite::Snapshot(_) => true,
-            LogWrite::Save { sync, .. } => *sync,
-        }
-    }
 }
 
 /// The content of a log directory, as read at startup.

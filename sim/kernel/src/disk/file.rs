@@ -112,7 +112,7 @@ impl File {
     /// A pseudo-random number for deciding whether the page cache holds `offset`. It changes with
     /// every disk operation, and consumes nothing from the random streams.
     pub fn eviction_draw(&self, offset: u64) -> u64 {
-        digest(&(lock(&self.state).trace() ^ offset).to_le_bytes())
+        digest(&(lock(&self.state).trace ^ offset).to_le_bytes())
     }
 
     /// Whether the file shares pages with the image given to `Disk::share_pages_with`.

@@ -192,11 +192,6 @@ impl Disk {
         (result, Duration::from_nanos(lock(&self.state).metered_ns.take().unwrap_or(0)))
     }
 
-    /// The number of operations so far.
-    pub fn operations(&self) -> u64 {
-        lock(&self.state).operations()
-    }
-
     /// The number of operations other than file reads.
     pub fn changes(&self) -> u64 {
         lock(&self.state).users[self.user].changes
@@ -210,12 +205,12 @@ impl Disk {
 
     /// The number of file and directory syncs.
     pub fn syncs(&self) -> u64 {
-        lock(&self.state).syncs()
+        lock(&self.state).syncs
     }
 
     /// When the device completes all queued operations.
     pub fn busy_until(&self) -> Time {
-        Time(lock(&self.state).busy_until())
+        Time(lock(&self.state).queue.free_at())
     }
 
     /// How many operations faults have affected so far.
@@ -225,17 +220,12 @@ impl Disk {
 
     /// A digest of all operations with their contents and times.
     pub fn trace_hash(&self) -> u64 {
-        lock(&self.state).trace()
+        lock(&self.state).trace
     }
 
     /// Logs every further operation to `lines`, labeled with this number.
     pub fn trace_to(&self, label: usize, lines: Lines) {
-        lock(&self.state).trace_to(label, lines);
-    }
-
-    /// Changes the durations from here on.
-    pub fn set_times(&self, times: DiskTimes) {
-        lock(&self.state).queue.times = times;
+        lock(&self.state).trace_sink = Some((label, lines));
     }
 
     /// Describes the disk as it is without faults. What the model leaves open stays as it was.
@@ -328,7 +318,7 @@ impl Disk {
 
     /// Draws a number below `n` from the disk's stream of faults, to choose what to damage.
     pub fn draw(&self, n: u64) -> u64 {
-        lock(&self.state).fault_rng().below(n)
+        lock(&self.state).fault_rng.below(n)
     }
 
     /// Looks a path up. Not a disk operation.
@@ -396,7 +386,7 @@ impl Disk {
         if state.file(node).read(offset, &mut byte) == 0 {
             return false;
         }
-        byte[0] ^= 1 << state.fault_rng().below(8);
+        byte[0] ^= 1 << state.fault_rng.below(8);
         state.file_mut(node).overwrite(offset, &byte);
         true
     }

@@ -86,13 +86,13 @@ pub(super) struct State {
     pub(super) attributes: BTreeMap<InodeNumber, Attributes>,
     /// The newest file or directory. Numbers are never reused.
     last_node: InodeNumber,
-    fault_rng: Stream,
+    pub fault_rng: Stream,
     handles: u64,
-    operations: u64,
-    syncs: u64,
-    trace: u64,
+
+    pub syncs: u64,
+    pub trace: u64,
     /// The member index and the sink for the human-readable trace.
-    trace_sink: Option<(usize, Lines)>,
+    pub trace_sink: Option<(usize, Lines)>,
 }
 
 /// Operation names for the human-readable trace, indexed by trace code.
@@ -170,7 +170,7 @@ impl State {
             last_node: ROOT,
             fault_rng,
             handles: 0,
-            operations: 0,
+
             syncs: 0,
             trace: 0,
             trace_sink: None,
@@ -198,26 +198,10 @@ impl State {
         self.fault_rng = Streams::new(seed).stream("disk");
     }
 
-    pub(super) fn trace_to(&mut self, index: usize, lines: Lines) {
-        self.trace_sink = Some((index, lines));
-    }
-
-    pub(super) fn operations(&self) -> u64 {
-        self.operations
-    }
-
     pub(super) fn add_user(&mut self) -> usize {
         self.users.push(User::default());
         self.queue.serve(self.users.len());
         self.users.len() - 1
-    }
-
-    pub(super) fn syncs(&self) -> u64 {
-        self.syncs
-    }
-
-    pub(super) fn trace(&self) -> u64 {
-        self.trace
     }
 
     /// Queues and traces an operation; returns its end time.
@@ -227,7 +211,6 @@ impl State {
 
     /// The same for one that a limit holds up for so many nanoseconds.
     fn operation_after(&mut self, waits: u64, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
-        self.operations += 1;
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
         let Slot { begun, end, delays } = self.queue.add(kind, content.len(), waits);
@@ -635,10 +618,6 @@ impl State {
         }
     }
 
-    pub(super) fn busy_until(&self) -> u64 {
-        self.queue.free_at()
-    }
-
     pub(super) fn recover(&mut self, now: u64) -> u64 {
         let was_slow = self.queue.recover();
         self.faults.full = false;
@@ -715,9 +694,5 @@ impl State {
         self.names.sync_all(end);
         self.files.values_mut().for_each(|file| file.sync(begun, end));
         self.epoch += 1;
-    }
-
-    pub(super) fn fault_rng(&mut self) -> &mut Stream {
-        &mut self.fault_rng
     }
 }

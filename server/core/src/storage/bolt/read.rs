@@ -18,7 +18,6 @@ use super::write::text;
 pub struct ReadTx {
     shared: Rc<RefCell<Shared>>,
     meta: Meta,
-    in_use_bytes: u64,
 }
 
 /// Where a bucket's rows begin.
@@ -29,13 +28,13 @@ enum Start {
 
 impl ReadTx {
     pub(super) fn pin(shared: Rc<RefCell<Shared>>) -> ReadTx {
-        let (meta, in_use_bytes) = {
+        let meta = {
             let mut held = shared.borrow_mut();
             let meta = held.meta;
             *held.readers.entry(meta.txid).or_insert(0) += 1;
-            (meta, held.in_use_bytes())
+            meta
         };
-        ReadTx { shared, meta, in_use_bytes }
+        ReadTx { shared, meta }
     }
 
     /// The ID of the transaction whose state this reader sees.
@@ -46,11 +45,6 @@ impl ReadTx {
     /// The size of the database: all pages that were ever allocated.
     pub fn size_bytes(&self) -> u64 {
         self.meta.size_bytes()
-    }
-
-    /// The size without free pages.
-    pub fn in_use_bytes(&self) -> u64 {
-        self.in_use_bytes
     }
 
     /// The names of all buckets, in order.
@@ -208,7 +202,7 @@ impl ReadTx {
 impl Clone for ReadTx {
     fn clone(&self) -> ReadTx {
         *self.shared.borrow_mut().readers.entry(self.meta.txid).or_insert(0) += 1;
-        ReadTx { shared: Rc::clone(&self.shared), meta: self.meta, in_use_bytes: self.in_use_bytes }
+        ReadTx { shared: Rc::clone(&self.shared), meta: self.meta }
     }
 }
 

@@ -159,29 +159,6 @@ pub enum WalError {
 }
 
 impl WalError {
-    /// The file or directory that the error is about.
-    pub fn file(&self) -> Option<&str> {
-        match self {
-            WalError::Io { path, .. } | WalError::Locked { path } => Some(path),
-            WalError::NoFile { dir } | WalError::AlreadyExists { dir } => Some(dir),
-            WalError::Checksum { file, .. }
-            | WalError::UnexpectedEof { file, .. }
-            | WalError::ConflictingMetadata { file }
-            | WalError::NoMetadata { file }
-            | WalError::SnapshotMismatch { file }
-            | WalError::Gap { file, .. }
-            | WalError::UnexpectedKind { file, .. }
-            | WalError::Damaged { file, .. } => Some(file),
-            WalError::Refused { cause, .. } => cause.file(),
-            WalError::NoSegment { .. }
-            | WalError::Sequence { .. }
-            | WalError::SnapshotNotFound { .. }
-            | WalError::MissingConfState { .. }
-            | WalError::NotCreated { .. }
-            | WalError::Failed => None,
-        }
-    }
-
     /// The `error` field as the given etcd version words it. 3.5 omits some locations.
     pub fn text(&self, compat: CompatVersion) -> String {
         match self {

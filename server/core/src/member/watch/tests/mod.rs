@@ -6,3 +6,15 @@ mod random;
 mod rules;
 mod scale;
 mod tape;
+
+use crate::member::io::{Output, Outputs};
+
+impl Outputs {
+    /// Like `drain`, with the items of each broadcast in its place.
+    fn drain_items(&mut self) -> impl Iterator<Item = Output> {
+        self.drain().flat_map(|output| match output {
+            Output::Broadcast(all) => all.into_items().collect(),
+            output => vec![output],
+        })
+    }
+}

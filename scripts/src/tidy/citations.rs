@@ -5,7 +5,7 @@
 
 use super::documents::{anchor, headings};
 use super::text::SELF;
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 /// The list of bugs, which has a row for each number.
 const BUGS: &str = "docs/historical-bugs.md";
@@ -16,16 +16,12 @@ const GENERATED: [&str; 2] = ["issue.md", "night.md"];
 const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
 
 /// Checks every text file.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     let bugs = tree.texts.get(BUGS).map_or("", |source| &source.text);
     for (path, source) in tree.texts.iter().filter(|(path, _)| !path.starts_with(SELF)) {
         let (lines, words): (Vec<usize>, Vec<&str>) = words(&source.text).unzip();
         for (at, word) in words.iter().enumerate() {
-            let mut push = |message| {
-                let path = path.clone();
-                let line = lines[at];
-                findings.push(Finding { path, line, rule: "citation", message });
-            };
+            let mut push = |message| findings.add(path, lines[at], "citation", message);
             if let Some(bug) = bug(word).filter(|bug| !bugs.contains(&format!("| {bug} |"))) {
                 push(format!("`{bug}` is not in {BUGS}: add its name and source"));
             }

@@ -1,6 +1,6 @@
 //! Banned names, each with its exceptions and a suggested replacement.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 /// A name that is banned.
 struct Ban {
@@ -164,15 +164,16 @@ const BANS: &[Ban] = &[
 ];
 
 /// Looks for banned names.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, source) in tree.ending(".rs") {
         let is_suspect = |ban: &&Ban| ban.words.iter().any(|word| source.code.contains(word));
         let bans = Vec::from_iter(BANS.iter().filter(|ban| ban.applies(path)).filter(is_suspect));
         for (at, line) in source.code.lines().enumerate() {
-            findings.extend(bans.iter().filter_map(|ban| {
-                let word = ban.words.iter().find(|word| has_word(line, word))?;
-                Some(finding(path, at + 1, ban.rule, format!("`{word}`: {}", ban.instead)))
-            }));
+            for ban in &bans {
+                if let Some(word) = ban.words.iter().find(|word| has_word(line, word)) {
+                    findings.add(path, at + 1, ban.rule, format!("`{word}`: {}", ban.instead));
+                }
+            }
         }
     }
 }
@@ -187,12 +188,8 @@ impl Ban {
     }
 }
 
-fn finding(path: &str, line: usize, rule: &'static str, message: String) -> Finding {
-    Finding { path: path.to_owned(), line, rule, message }
-}
-
 /// Whether the line contains `word` with no adjacent letter, digit or underscore.
-fn has_word(line: &str, word: &str) -> bool {
+pub fn has_word(line: &str, word: &str) -> bool {
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();

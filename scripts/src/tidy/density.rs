@@ -3,7 +3,7 @@
 //! A count must equal its limit, so that an improvement leaves no room for a new occurrence.
 //! Comments and literals count too, which lets a plain search find every place.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const LIMITS: &str = "scripts/src/tidy/limits.toml";
 
@@ -39,7 +39,7 @@ const HABITS: [Habit; 2] = [
 ];
 
 /// Compares each habit's count with its limit, which is zero unless the file gives one.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     let limits = tree.texts.get(LIMITS).map_or("", |source| &source.text);
     for habit in &HABITS {
         let Habit { rule, pattern, instead, .. } = *habit;
@@ -58,7 +58,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         } else {
             continue;
         };
-        findings.push(Finding { path: LIMITS.to_owned(), line: 0, rule, message });
+        findings.add(LIMITS, 0, rule, message);
     }
 }
 

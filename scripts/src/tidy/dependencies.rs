@@ -1,9 +1,9 @@
 //! Every workspace dependency must be listed and justified in docs/dependencies.md.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 /// Reports undocumented dependencies.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     let (Some(manifest), Some(document)) =
         (tree.texts.get("Cargo.toml"), tree.texts.get("docs/dependencies.md"))
     else {
@@ -16,14 +16,9 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         } else if is_inside && !line.contains("path =") {
             let name = line.split(['=', ' ']).next().unwrap_or_default();
             if !name.is_empty() && !document.text.contains(&format!("`{name}`")) {
-                findings.push(Finding {
-                    path: "Cargo.toml".to_owned(),
-                    line: at + 1,
-                    rule: "dependency",
-                    message: format!(
-                        "`{name}`: give its reason in docs/dependencies.md, or remove it"
-                    ),
-                });
+                let message =
+                    format!("`{name}`: give its reason in docs/dependencies.md, or remove it");
+                findings.add("Cargo.toml", at + 1, "dependency", message);
             }
         }
     }

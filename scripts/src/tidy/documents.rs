@@ -1,7 +1,7 @@
 //! Rules about documents: the README stays short, every guide is in the index, and every link leads
 //! somewhere.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const README: &str = "README.md";
 const README_LINES_MAX: usize = 150;
@@ -9,25 +9,27 @@ const GUIDES: &str = "docs/";
 const INDEX: &str = "docs/README.md";
 
 /// Checks every Markdown file.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    let mut push = |path: &str, line, rule, message| {
-        findings.push(Finding { path: path.to_owned(), line, rule, message });
-    };
+pub fn check(tree: &Tree, findings: &mut Findings) {
     let index = tree.texts.get(INDEX).map_or("", |source| &source.text);
     for (path, source) in tree.ending(".md") {
         let lines = source.text.lines().count();
         if path == README && lines > README_LINES_MAX {
             let message =
                 format!("{lines} lines, {README_LINES_MAX} are allowed: move detail into a guide");
-            push(path, 0, "readme", message);
+            findings.add(path, 0, "readme", message);
         }
         let guide = path.strip_prefix(GUIDES).filter(|_| path != INDEX);
         if guide.is_some_and(|name| !index.contains(&format!("]({name}"))) {
-            push(path, 0, "guide", format!("list it in {INDEX}"));
+            findings.add(path, 0, "guide", format!("list it in {INDEX}"));
         }
         for (line, text) in prose(&source.text) {
             for target in links(text).filter(|target| !exists(tree, path, target)) {
-                push(path, line, "link", format!("`{target}` is not there: correct the link"));
+                findings.add(
+                    path,
+                    line,
+                    "link",
+                    format!("`{target}` is not there: correct the link"),
+                );
             }
         }
     }

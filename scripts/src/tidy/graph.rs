@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const DOCUMENT: &str = "ARCHITECTURE.md";
 const HEADING: &str = "## The crate graph";
@@ -27,10 +27,8 @@ struct Manifest<'a> {
 }
 
 /// Reports each difference between the drawing and the manifests, and each misplaced crate.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    let mut report = |path: &str, line, message| {
-        findings.push(Finding { path: path.to_owned(), line, rule: "graph", message });
-    };
+pub fn check(tree: &Tree, findings: &mut Findings) {
+    let mut report = |path: &str, line, message| findings.add(path, line, "graph", message);
     let rows = tree.texts.get(DOCUMENT).map(|source| drawing(&source.text)).unwrap_or_default();
     let manifests = tree.ending("/Cargo.toml");
     let crates: BTreeMap<_, _> =

@@ -1,6 +1,6 @@
 //! A test that `cargo test` ignores must name a job that runs it, or it would rot.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 use crate::ci::table::{self, Table};
 
 /// An attribute that makes `cargo test` ignore a test.
@@ -50,10 +50,8 @@ fn runs_its_tests(table: &Table, name: &str) -> bool {
 }
 
 /// Reports the ignored tests that no job runs, or that a wrong one would.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    let mut report = |path: &str, line, message| {
-        findings.push(Finding { path: path.to_owned(), line, rule: "ignored-test", message });
-    };
+pub(super) fn check(tree: &Tree, findings: &mut Findings) {
+    let mut report = |path: &str, line, message| findings.add(path, line, "ignored-test", message);
     let table = match tree.texts.get(table::PATH).map(|source| Table::parse(&source.text)) {
         None => Table::default(),
         Some(Ok(table)) => table,

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 /// Each source directory with its modules, lowest layer first.
 const LAYERS: &[(&str, &[&str])] = &[
@@ -143,11 +143,9 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Reports modules that use a higher layer or are not listed.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     for (directory, order) in LAYERS {
-        let mut report = |path: &str, line, message| {
-            findings.push(Finding { path: path.to_owned(), line, rule: "layer", message });
-        };
+        let mut report = |path: &str, line, message| findings.add(path, line, "layer", message);
         let layer = |module: &str| order.iter().position(|known| *known == module);
         for (name, path, _) in files(tree, directory).filter(|(name, ..)| layer(name).is_none()) {
             report(
@@ -166,7 +164,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 }
 
 /// Reports each use of a crate's top-level module by one that it uses in turn, however indirectly.
-pub fn check_cycles(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
     for (root, _) in tree.ending("/src/lib.rs") {
         let imports = imports(tree, root.trim_end_matches("lib.rs"));
         for (&(user, used), &(path, line)) in &imports {
@@ -179,7 +177,7 @@ pub fn check_cycles(tree: &Tree, findings: &mut Vec<Finding>) {
             if reached.contains(user) {
                 let message =
                     format!("`{user}` uses `{used}`, which depends on it: move what both need");
-                findings.push(Finding { path: path.to_owned(), line, rule: "cycle", message });
+                findings.add(path, line, "cycle", message);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
 const ENTRIES_MAX: usize = 22;
@@ -40,14 +40,14 @@ const ROOT_FILES: [&str; 8] = [
 ];
 
 /// Checks every path.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, bytes) in &tree.sizes {
         location(path, findings);
         name(path, findings);
         if *bytes > BLOB_BYTES_MAX {
             let message =
                 format!("{bytes} bytes, {BLOB_BYTES_MAX} are allowed: make it when needed");
-            push(findings, path, "blob", message);
+            findings.add(path, 0, "blob", message);
         }
     }
     crowded(tree, findings);
@@ -57,22 +57,18 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             source.text.lines().take_while(|line| line.starts_with("//!")).collect();
         if lines > LINES_MAX {
             let message = format!("{lines} lines, {LINES_MAX} are allowed even to a state machine");
-            push(findings, path, "file-length", message);
+            findings.add(path, 0, "file-length", message);
         } else if lines > LINES_LONG && !header.contains("Long because") {
             let message =
                 format!("{lines} lines: split the file, or say `Long because ...` in its header");
-            push(findings, path, "file-length", message);
+            findings.add(path, 0, "file-length", message);
         }
     }
 }
 
-fn push(findings: &mut Vec<Finding>, path: &str, rule: &'static str, message: String) {
-    findings.push(Finding { path: path.to_owned(), line: 0, rule, message });
-}
-
 /// Reports directories that have too many files and subdirectories, besides the README that lists
 /// them.
-fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
+fn crowded(tree: &Tree, findings: &mut Findings) {
     let mut directories: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for path in tree.sizes.keys() {
         for (at, _) in path.match_indices('/') {
@@ -86,12 +82,12 @@ fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
         if count > ENTRIES_MAX && directory != "scenarios" {
             let message =
                 format!("{count} entries, {ENTRIES_MAX} are allowed: make directories by subject");
-            push(findings, directory, "directory-size", message);
+            findings.add(directory, 0, "directory-size", message);
         }
     }
 }
 
-fn location(path: &str, findings: &mut Vec<Finding>) {
+fn location(path: &str, findings: &mut Findings) {
     let message = match path.split_once('/') {
         Some((directory, _)) if DIRECTORIES.contains(&directory) => return,
         Some((directory, _)) => {
@@ -100,20 +96,20 @@ fn location(path: &str, findings: &mut Vec<Finding>) {
         None if path.starts_with('.') || ROOT_FILES.contains(&path) => return,
         None => "the root holds the manifest, five documents and the licence: move it".to_owned(),
     };
-    push(findings, path, "place", message);
+    findings.add(path, 0, "place", message);
 }
 
-fn name(path: &str, findings: &mut Vec<Finding>) {
+fn name(path: &str, findings: &mut Findings) {
     let stems = path.split('/').map(|part| part.split('.').next().unwrap_or_default());
     for stem in stems {
         if let Some(word) = stem.split(['_', '-']).find(|word| EMPTY_NAMES.contains(word)) {
             let message = format!("`{word}` is too vague: name the concept");
-            push(findings, path, "name", message);
+            findings.add(path, 0, "name", message);
         }
     }
     let is_data = path.starts_with("scenarios/");
     if is_data && !(path.ends_with(".md") || path.ends_with(".scenario")) {
-        let message = "scenarios/ holds scenarios and their documentation only".to_owned();
-        push(findings, path, "name", message);
+        let message = "scenarios/ holds scenarios and their documentation only";
+        findings.add(path, 0, "name", message);
     }
 }

@@ -47,9 +47,18 @@ impl fmt::Display for Finding {
     }
 }
 
+/// The violations that the rules have found so far.
+struct Findings(Vec<Finding>);
+
+impl Findings {
+    fn add(&mut self, path: &str, line: usize, rule: &'static str, message: impl Into<String>) {
+        self.0.push(Finding { path: path.to_owned(), line, rule, message: message.into() });
+    }
+}
+
 /// All violations in a tree, sorted by path and line.
 pub fn check(tree: &Tree) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings = Findings(Vec::new());
     for rule in [
         citations::check,
         code::check,
@@ -68,8 +77,8 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     ] {
         rule(tree, &mut findings);
     }
-    findings.sort();
-    findings
+    findings.0.sort();
+    findings.0
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::documents::prose;
 use super::text::SELF;
 use super::tree::Source;
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 /// The directory whose texts are about other software.
 const FINDINGS: &str = "findings/";
@@ -34,7 +34,7 @@ const FOREIGN: &[&str] = &[
 ];
 
 /// Checks every document and comment.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     let scenarios: Vec<String> = tree.sizes.keys().filter_map(|path| scenario(path)).collect();
     let mut known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
     known.extend(scenarios.iter().map(String::as_str));
@@ -57,7 +57,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             for word in quoted(text).filter(|word| is_path(word) && !is_foreign(word)) {
                 if !known.contains(word) {
                     let message = format!("`{word}` is not there: correct the path");
-                    findings.push(Finding { path: path.clone(), line, rule: "path", message });
+                    findings.add(path, line, "path", message);
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! subject's directory, source the shared code, describe its finding in a header, and be in the
 //! index.
 
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const DIRECTORY: &str = "findings/";
 const LIST: &str = "findings/README.md";
@@ -14,39 +14,36 @@ const SHARED: &str = "findings/lib.sh";
 const ANSWERS: [&str; 3] = ["# Expected: ", "# Instead: ", "# Why it matters: "];
 
 /// Checks the scripts and their index.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
+    let mut report = |path: &str, message| findings.add(path, 0, "surprise", message);
     let list = tree.texts.get(LIST).map_or("", |source| &source.text);
     for path in tree.sizes.keys().filter(|path| ![LIST, SHARED].contains(&path.as_str())) {
         let Some(name) = path.strip_prefix(DIRECTORY) else { continue };
         if !name.ends_with(".sh") {
-            push(findings, path, "findings/ holds scripts and their list only".to_owned());
+            report(path, "findings/ holds scripts and their list only".to_owned());
             continue;
         }
         if !list.contains(&format!("({name})")) {
-            push(findings, path, format!("list it in {LIST}"));
+            report(path, format!("list it in {LIST}"));
         }
         let text = tree.texts.get(path).map_or("", |source| &source.text);
         let depth = name.matches('/').count();
         let source = format!("source \"$(dirname \"$0\")/{}lib.sh\"", "../".repeat(depth));
         if depth == 0 {
-            push(findings, path, "move it into the directory of its subject".to_owned());
+            report(path, "move it into the directory of its subject".to_owned());
         } else if !text.lines().any(|line| line == source) {
-            push(findings, path, format!("get its temporary directory with `{source}`"));
+            report(path, format!("get its temporary directory with `{source}`"));
         }
         let header: Vec<&str> = text.lines().take_while(|line| line.starts_with('#')).collect();
         for answer in ANSWERS {
             if !header.iter().any(|line| line.starts_with(answer)) {
-                push(findings, path, format!("say it in the header: `{}`", answer.trim_end()));
+                report(path, format!("say it in the header: `{}`", answer.trim_end()));
             }
         }
     }
     for name in list.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
         if name.ends_with(".sh") && !tree.sizes.contains_key(&format!("{DIRECTORY}{name}")) {
-            push(findings, LIST, format!("`{name}` is not there: remove it from the list"));
+            report(LIST, format!("`{name}` is not there: remove it from the list"));
         }
     }
-}
-
-fn push(findings: &mut Vec<Finding>, path: &str, message: String) {
-    findings.push(Finding { path: path.to_owned(), line: 0, rule: "surprise", message });
 }

@@ -1,8 +1,9 @@
 //! Rules about lines of text: width, headers, blanks, machine paths, Markdown titles.
 
+use super::documents::prose;
 use super::mask::LITERAL;
 use super::tree::Source;
-use super::{Finding, Tree};
+use super::{Findings, Tree};
 
 const WIDTH: usize = 100;
 const HEADER_MAX: usize = 15;
@@ -14,7 +15,7 @@ pub const SELF: &str = "scripts/src/tidy/";
 const MACHINE_PATHS: [&str; 4] = ["/home/", "/root/", "/work/", "/Users/"];
 
 /// Checks every line.
-pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, source) in &tree.texts {
         if path.ends_with(".rs") {
             header(path, source, findings);
@@ -33,11 +34,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     }
 }
 
-fn push(findings: &mut Vec<Finding>, path: &str, line: usize, rule: &'static str, message: String) {
-    findings.push(Finding { path: path.to_owned(), line, rule, message });
-}
-
-fn header(path: &str, source: &Source, findings: &mut Vec<Finding>) {
+fn header(path: &str, source: &Source, findings: &mut Findings) {
     let header: Vec<&str> =
         source.text.lines().take_while(|line| line.starts_with("//!")).collect();
     // Every other part is an example, which a test runs.
@@ -45,62 +42,55 @@ fn header(path: &str, source: &Source, findings: &mut Vec<Finding>) {
         header.split(|line| line.starts_with("//! ```")).step_by(2).map(<[_]>::len).sum();
     if lines == 0 {
         let message = "open the file with `//!`: what it is, its invariants, what it does not do";
-        push(findings, path, 1, "header", message.to_owned());
+        findings.add(path, 1, "header", message);
     } else if lines > HEADER_MAX {
         let message =
             format!("{lines} lines, {HEADER_MAX} are allowed: move the rest to where it holds");
-        push(findings, path, 1, "header", message);
+        findings.add(path, 1, "header", message);
     }
 }
 
 /// Checks line width. Unbreakable text is exempt: the contents of Rust string literals, and any
 /// line with a URL.
-fn width(path: &str, source: &Source, findings: &mut Vec<Finding>) {
+fn width(path: &str, source: &Source, findings: &mut Findings) {
     let code: Vec<&str> = source.code.lines().collect();
     for (at, line) in source.text.lines().enumerate() {
         let wide = line.chars().count();
         let literals = code.get(at).map_or(0, |code| code.matches(LITERAL).count());
         if wide - literals > WIDTH && !line.contains("://") {
             let message = format!("{wide} columns, {WIDTH} are allowed: break the line");
-            push(findings, path, at + 1, "width", message);
+            findings.add(path, at + 1, "width", message);
         }
     }
 }
 
-fn title(path: &str, source: &Source, findings: &mut Vec<Finding>) {
-    let mut is_fenced = false;
-    let mut titles = Vec::new();
-    for (at, line) in source.text.lines().enumerate() {
-        if line.starts_with("```") {
-            is_fenced = !is_fenced;
-        } else if line.starts_with("# ") && !is_fenced {
-            titles.push(at + 1);
-        }
-    }
+fn title(path: &str, source: &Source, findings: &mut Findings) {
+    let lines = prose(&source.text).filter(|(_, line)| line.starts_with("# "));
+    let titles = Vec::from_iter(lines.map(|(number, _)| number));
     if titles.first() != Some(&1) {
-        let message = "open the document with its title, `# Title`".to_owned();
-        push(findings, path, 1, "title", message);
+        let message = "open the document with its title, `# Title`";
+        findings.add(path, 1, "title", message);
     }
     for line in titles.iter().skip(1) {
-        let message = "one title for each document: begin sections with `##`".to_owned();
-        push(findings, path, *line, "title", message);
+        let message = "one title for each document: begin sections with `##`";
+        findings.add(path, *line, "title", message);
     }
 }
 
-fn blanks(path: &str, source: &Source, findings: &mut Vec<Finding>) {
+fn blanks(path: &str, source: &Source, findings: &mut Findings) {
     for (at, line) in source.text.lines().enumerate() {
         if line.ends_with([' ', '\t', '\r']) {
-            let message = "remove the blanks at the end of the line".to_owned();
-            push(findings, path, at + 1, "blanks", message);
+            let message = "remove the blanks at the end of the line";
+            findings.add(path, at + 1, "blanks", message);
         }
     }
     if !source.text.is_empty() && !source.text.ends_with('\n') {
         let line = source.text.lines().count();
-        push(findings, path, line, "blanks", "end the file with a line break".to_owned());
+        findings.add(path, line, "blanks", "end the file with a line break");
     }
 }
 
-fn machine_paths(path: &str, source: &Source, findings: &mut Vec<Finding>) {
+fn machine_paths(path: &str, source: &Source, findings: &mut Findings) {
     for (at, line) in source.text.lines().enumerate() {
         let found = MACHINE_PATHS.iter().find(|machine| {
             // Ignore a match in the middle of a longer path or URL.
@@ -110,7 +100,7 @@ fn machine_paths(path: &str, source: &Source, findings: &mut Vec<Finding>) {
         if let Some(found) = found {
             let message =
                 format!("`{found}` is a machine-specific path: take it from the environment");
-            push(findings, path, at + 1, "machine-path", message);
+            findings.add(path, at + 1, "machine-path", message);
         }
     }
 }

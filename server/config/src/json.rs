@@ -3,7 +3,7 @@
 use std::io;
 
 use serde::Serialize;
-use serde_json::ser::{CompactFormatter, Formatter, Serializer};
+use serde_json::ser::{Formatter, Serializer};
 
 /// Formats a list of strings for a log line.
 pub fn list(texts: &[String]) -> String {
@@ -13,13 +13,13 @@ pub fn list(texts: &[String]) -> String {
 /// Any value as Go's encoder writes it.
 pub fn to_json(value: &impl Serialize) -> String {
     let mut bytes = Vec::new();
-    let mut serializer = Serializer::with_formatter(&mut bytes, GoEscapes(CompactFormatter));
+    let mut serializer = Serializer::with_formatter(&mut bytes, GoEscapes);
     value.serialize(&mut serializer).expect("texts, numbers and lists always have a JSON form");
     String::from_utf8(bytes).expect("JSON is UTF-8")
 }
 
 /// Adds Go's escaping of characters that are unsafe in HTML.
-struct GoEscapes(CompactFormatter);
+struct GoEscapes;
 
 impl Formatter for GoEscapes {
     fn write_string_fragment<W: ?Sized + io::Write>(
@@ -31,10 +31,10 @@ impl Formatter for GoEscapes {
         while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
             let (plain, tail) = rest.split_at(at);
             let special = tail.chars().next().expect("found at this place");
-            self.0.write_string_fragment(writer, plain)?;
+            writer.write_all(plain.as_bytes())?;
             write!(writer, "\\u{:04x}", u32::from(special))?;
             rest = &tail[special.len_utf8()..];
         }
-        self.0.write_string_fragment(writer, rest)
+        writer.write_all(rest.as_bytes())
     }
 }

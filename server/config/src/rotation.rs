@@ -86,12 +86,9 @@ mod tests {
         assert_eq!(Rotation::parse("{}"), Ok(usual));
         let json =
             r#"{"MaxSize":3,"maxage":4,"maxbackups":5,"localtime":true,"compress":true,"x":1}"#;
-        let days_max = 4;
-        let files_max = 5;
         let bytes_max = 3 * MEGABYTE;
-        let is_local = true;
-        let is_compressed = true;
-        let all = Rotation { bytes_max, days_max, files_max, is_local, is_compressed };
+        let all =
+            Rotation { bytes_max, days_max: 4, files_max: 5, is_local: true, is_compressed: true };
         assert_eq!(Rotation::parse(json), Ok(all));
         for (json, error) in [
             ("[1]", "invalid log rotation config: [1] is not an object"),

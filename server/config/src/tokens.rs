@@ -212,9 +212,9 @@ mod tests {
         assert_eq!(check("simple,a=b", &unsigned), Ok(TokenKind::Simple));
         let signed = |lifetime_nanos| {
             let private_key = b"a key".to_vec();
-            let public_key = Vec::new();
             let method = "RS256".to_owned();
-            let options = SigningOptions { method, private_key, public_key, lifetime_nanos };
+            let options =
+                SigningOptions { method, private_key, public_key: Vec::new(), lifetime_nanos };
             Ok(TokenKind::Signed(options))
         };
         assert_eq!(check("jwt,sign-method=RS256,priv-key=a.pem", &[]), signed(300_000_000_000));

@@ -160,11 +160,7 @@ impl NumberError {
 ///
 /// If the text is not such a number, or does not fit into 64 bits.
 pub fn parse_int(text: &str) -> Result<i64, NumberError> {
-    let (is_negative, digits) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
+    let (is_negative, digits) = split_sign(text);
     let magnitude = i128::from(parse_uint(digits)?);
     let value = if is_negative { -magnitude } else { magnitude };
     i64::try_from(value).map_err(|_| NumberError::Range)
@@ -219,11 +215,7 @@ fn parse_uint32(text: &str) -> Result<u64, String> {
 /// If the text is malformed, lacks a unit or has an unknown one, or exceeds about 292 years.
 pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
-    let (is_negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
+    let (is_negative, mut rest) = split_sign(text);
     if rest == "0" {
         return Ok(0);
     }
@@ -283,6 +275,11 @@ fn unit_nanos(name: &str) -> Option<u128> {
         "h" => 3_600_000_000_000,
         _ => return None,
     })
+}
+
+/// Whether a number is negative, and its text without the sign.
+fn split_sign(text: &str) -> (bool, &str) {
+    (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
 }
 
 #[cfg(test)]

@@ -326,7 +326,7 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
         let profile = profile::take(time).map_err(|error| error.to_string());
         own.send(Message::Profile(connection, profile));
     };
-    if let Err(error) = Builder::new().name("profile".to_owned()).spawn(watch) {
+    if let Err(error) = spawn("profile", watch) {
         mailbox.send(Message::Profile(connection, Err(format!("{error}\n"))));
     }
 }
@@ -339,7 +339,7 @@ pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
         let verdict = admission::look_up(&lookup).map_err(|error| error.to_string());
         own.send(Message::LookedUp(connection, verdict));
     };
-    if let Err(error) = Builder::new().name("caller".to_owned()).spawn(ask) {
+    if let Err(error) = spawn("caller", ask) {
         mailbox.send(Message::LookedUp(connection, Err(error.to_string())));
     }
 }

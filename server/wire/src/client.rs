@@ -39,10 +39,8 @@ pub fn settings(config: &Config) -> ClientSettings {
 
 #[derive(Debug)]
 enum Protocol {
-    /// Too few bytes have arrived to detect the protocol.
-    Unknown(Vec<u8>),
-    /// Rejected: the port does not serve the protocol, or the server is shutting down.
-    Rejected(Vec<u8>),
+    /// The protocol is not detected yet, or the connection is rejected. The output stays empty.
+    None(Vec<u8>),
     Grpc(Box<GrpcConnection>),
     Http(Box<HttpConnection>),
 }
@@ -57,6 +55,8 @@ pub struct ClientConnection {
     /// The client's identity, from its certificate.
     caller: Credentials,
     speaks: Protocol,
+    /// The port does not serve the protocol, or shutdown began before it was detected.
+    is_rejected: bool,
     /// Bytes received but not yet consumed.
     backlog: usize,
     health: Health,
@@ -70,11 +70,17 @@ impl ClientConnection {
         offer: PortRole,
         is_secure: bool,
     ) -> ClientConnection {
-        let caller = Credentials::None;
-        let speaks = Protocol::Unknown(Vec::new());
-        let backlog = 0;
-        let health = Health::Serving;
-        ClientConnection { number, settings, offer, is_secure, caller, speaks, backlog, health }
+        ClientConnection {
+            number,
+            settings,
+            offer,
+            is_secure,
+            caller: Credentials::None,
+            speaks: Protocol::None(Vec::new()),
+            is_rejected: false,
+            backlog: 0,
+            health: Health::Serving,
+        }
     }
 
     /// Changes what the gRPC health service reports.
@@ -87,7 +93,7 @@ impl ClientConnection {
 
     /// Whether the protocol is still undetected.
     pub fn is_new(&self) -> bool {
-        matches!(self.speaks, Protocol::Unknown(_))
+        matches!(self.speaks, Protocol::None(_)) && !self.is_rejected
     }
 
     /// Records that the connection uses TLS, before anything is received.
@@ -105,7 +111,7 @@ impl ClientConnection {
     /// Bytes to write to the socket. Call `drained` after writing any.
     pub fn output(&mut self) -> &mut Vec<u8> {
         match &mut self.speaks {
-            Protocol::Unknown(output) | Protocol::Rejected(output) => output,
+            Protocol::None(output) => output,
             Protocol::Grpc(grpc) => grpc.output(),
             Protocol::Http(http) => http.output(),
         }
@@ -114,7 +120,7 @@ impl ClientConnection {
     /// Whether to keep reading. False while responses or requests are backed up.
     pub fn wants_read(&mut self) -> bool {
         let is_held_up = match &self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => false,
+            Protocol::None(_) => false,
             Protocol::Grpc(grpc) => grpc.is_paused(),
             Protocol::Http(http) => self.backlog > BACKLOG_MAX && !http.takes_input(),
         };
@@ -129,8 +135,7 @@ impl ClientConnection {
     /// Whether the socket is to be closed once the output is written.
     pub fn is_over(&self) -> bool {
         match &self.speaks {
-            Protocol::Unknown(_) => false,
-            Protocol::Rejected(_) => true,
+            Protocol::None(_) => self.is_rejected,
             Protocol::Grpc(grpc) => grpc.is_over(),
             Protocol::Http(http) => http.is_over(),
         }
@@ -148,7 +153,7 @@ impl ClientConnection {
                 (std::mem::take(&mut grpc.started), std::mem::take(&mut grpc.handled))
             }
             Protocol::Http(http) => http.counts.take(),
-            Protocol::Unknown(_) | Protocol::Rejected(_) => Default::default(),
+            Protocol::None(_) => Default::default(),
         }
     }
 
@@ -157,7 +162,7 @@ impl ClientConnection {
         match &mut self.speaks {
             Protocol::Grpc(grpc) => Some(&mut grpc.tally),
             Protocol::Http(http) => Some(&mut http.counts.tally),
-            Protocol::Unknown(_) | Protocol::Rejected(_) => None,
+            Protocol::None(_) => None,
         }
     }
 
@@ -165,7 +170,7 @@ impl ClientConnection {
     pub fn take_traced(&mut self) -> Vec<(Handled, Traced)> {
         match &mut self.speaks {
             Protocol::Grpc(grpc) => std::mem::take(&mut grpc.traced),
-            Protocol::Unknown(_) | Protocol::Rejected(_) | Protocol::Http(_) => Vec::new(),
+            Protocol::None(_) | Protocol::Http(_) => Vec::new(),
         }
     }
 
@@ -179,7 +184,7 @@ impl ClientConnection {
     /// The handler of a non-gRPC request.
     fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => None,
+            Protocol::None(_) => None,
             Protocol::Grpc(grpc) => Bridge::of(grpc)?.get(ids::split(id).1),
             Protocol::Http(http) => Some(http),
         }
@@ -188,7 +193,7 @@ impl ClientConnection {
     /// The handler that may be waiting for metrics or a profile.
     fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => None,
+            Protocol::None(_) => None,
             Protocol::Grpc(grpc) => Bridge::of(grpc)?.waiting(for_profile),
             Protocol::Http(http) => Some(http),
         }
@@ -217,7 +222,7 @@ impl ClientConnection {
 
     /// Processes received bytes.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
-        if let Protocol::Unknown(_) = self.speaks {
+        if self.is_new() {
             let known = PREFACE.len().min(bytes.len());
             // No HTTP/1.1 request line starts like the HTTP/2 preface.
             self.speaks = match bytes[..known] == PREFACE[..known] {
@@ -239,11 +244,14 @@ impl ClientConnection {
                     let http = HttpConnection::new(self.number, settings, offer, self.is_secure);
                     Protocol::Http(Box::new(http))
                 }
-                _ => Protocol::Rejected(Vec::new()),
+                _ => {
+                    self.is_rejected = true;
+                    Protocol::None(Vec::new())
+                }
             };
         }
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => {}
+            Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.receive(bytes, now, inputs),
             Protocol::Http(http) => http.receive(bytes, now, inputs),
         }
@@ -256,7 +264,7 @@ impl ClientConnection {
     /// Resumes sending when the socket can accept more.
     pub fn drained(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => {}
+            Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.drained(now, inputs),
             Protocol::Http(http) => http.drained(inputs),
         }
@@ -265,7 +273,7 @@ impl ClientConnection {
     /// When `tick` is due, if ever.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => None,
+            Protocol::None(_) => None,
             Protocol::Grpc(grpc) => grpc.next_deadline(),
             Protocol::Http(http) => http.next_deadline(),
         }
@@ -274,7 +282,7 @@ impl ClientConnection {
     /// Handles expired deadlines.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => {}
+            Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.tick(now, inputs),
             Protocol::Http(http) => http.tick(now, inputs),
         }
@@ -283,7 +291,7 @@ impl ClientConnection {
     /// Cancels all open calls after the socket has closed.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => {}
+            Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.close(inputs),
             Protocol::Http(http) => http.close(inputs),
         }
@@ -292,9 +300,7 @@ impl ClientConnection {
     /// Starts a graceful shutdown: finishes open requests and accepts no new ones.
     pub fn shut_down(&mut self) {
         match &mut self.speaks {
-            Protocol::Unknown(_) | Protocol::Rejected(_) => {
-                self.speaks = Protocol::Rejected(Vec::new())
-            }
+            Protocol::None(_) => self.is_rejected = true,
             Protocol::Grpc(grpc) => grpc.shut_down(),
             Protocol::Http(http) => http.shut_down(),
         }

@@ -28,9 +28,13 @@ pub struct Queue<E> {
 
 impl<E> Default for Queue<E> {
     fn default() -> Queue<E> {
-        let slots = Vec::new();
-        let free = Vec::new();
-        Queue { keys: Default::default(), slots, free, scheduled: 0, now: 0 }
+        Queue {
+            keys: Default::default(),
+            slots: Vec::new(),
+            free: Vec::new(),
+            scheduled: 0,
+            now: 0,
+        }
     }
 }
 

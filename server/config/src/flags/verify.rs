@@ -22,26 +22,6 @@ impl<T: Into<String>> From<T> for InvalidConfig {
     }
 }
 
-/// Pairs of an `experimental-` flag and its replacement. In 3.6, setting both is an error.
-const REPLACED: [(&str, &str); 16] = [
-    ("experimental-bootstrap-defrag-threshold-megabytes", "bootstrap-defrag-threshold-megabytes"),
-    ("experimental-compact-hash-check-time", "compact-hash-check-time"),
-    ("experimental-compaction-batch-limit", "compaction-batch-limit"),
-    ("experimental-compaction-sleep-interval", "compaction-sleep-interval"),
-    ("experimental-corrupt-check-time", "corrupt-check-time"),
-    ("experimental-distributed-tracing-address", "distributed-tracing-address"),
-    ("experimental-distributed-tracing-instance-id", "distributed-tracing-instance-id"),
-    ("experimental-distributed-tracing-sampling-rate", "distributed-tracing-sampling-rate"),
-    ("experimental-distributed-tracing-service-name", "distributed-tracing-service-name"),
-    ("experimental-downgrade-check-time", "downgrade-check-time"),
-    ("experimental-enable-distributed-tracing", "enable-distributed-tracing"),
-    ("experimental-memory-mlock", "memory-mlock"),
-    ("experimental-peer-skip-client-san-verification", "peer-skip-client-san-verification"),
-    ("experimental-snapshot-catchup-entries", "snapshot-catchup-entries"),
-    ("experimental-warning-apply-duration", "warning-apply-duration"),
-    ("experimental-watch-progress-notify-interval", "watch-progress-notify-interval"),
-];
-
 /// The longest election timeout, in milliseconds.
 const ELECTION_MAX_MS: u64 = 50_000;
 
@@ -64,8 +44,10 @@ pub(super) fn verify(
                     Use only --warning-unary-request-duration"
             .into());
     }
-    for (old, new) in REPLACED {
-        if compat == V3_6 && settings.is_explicit(old) && settings.is_explicit(new) {
+    // In 3.6, it is an error to set both a flag and the `experimental-` flag that it replaces.
+    for new in settings.explicit().filter(|name| !slow.contains(name)) {
+        let old = format!("experimental-{new}");
+        if compat == V3_6 && settings.is_explicit(&old) {
             return Err(format!(
                 "cannot set --{old} and --{new} at the same time, please use --{new} only"
             )

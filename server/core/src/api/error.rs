@@ -30,16 +30,20 @@ pub enum Code {
 }
 
 impl Code {
-    /// The code with this number. Like gRPC's clients, it takes any other for `Unknown`.
-    pub fn of_number(number: Option<u64>) -> Code {
+    /// All codes, in the order of their numbers.
+    #[rustfmt::skip]
+    pub const ALL: [Code; 17] = {
         use Code::*;
-        #[rustfmt::skip]
-        let all = [
+        [
             Ok, Cancelled, Unknown, InvalidArgument, DeadlineExceeded, NotFound, AlreadyExists,
             PermissionDenied, ResourceExhausted, FailedPrecondition, Aborted, OutOfRange,
             Unimplemented, Internal, Unavailable, DataLoss, Unauthenticated,
-        ];
-        all.into_iter().find(|code| Some(*code as u64) == number).unwrap_or(Unknown)
+        ]
+    };
+
+    /// The code with this number. Like gRPC's clients, it takes any other for `Unknown`.
+    pub fn of_number(number: Option<u64>) -> Code {
+        Code::ALL.into_iter().find(|code| Some(*code as u64) == number).unwrap_or(Code::Unknown)
     }
 }
 

@@ -77,9 +77,11 @@ impl KeysHash {
 
     /// `--write-out=json`.
     pub fn json(&self) -> String {
-        let hash_revision = self.revision;
-        let compact_revision = self.compact_revision;
-        json::to_json(&Json { hash: self.hash, hash_revision, compact_revision })
+        json::to_json(&Json {
+            hash: self.hash,
+            hash_revision: self.revision,
+            compact_revision: self.compact_revision,
+        })
     }
 
     /// `--write-out=fields`.

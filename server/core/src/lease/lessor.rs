@@ -117,12 +117,11 @@ impl Lessor {
 
     fn insert(&mut self, id: LeaseId, ttl_seconds: i64, remaining_seconds: i64) -> i64 {
         let ttl_seconds = ttl_seconds.max(self.config.ttl_seconds_min);
-        let keys = BTreeSet::new();
         let lease = Lease {
             ttl_seconds,
             remaining_seconds,
             kept_seconds: remaining_seconds,
-            keys,
+            keys: BTreeSet::new(),
             deadline: None,
             checkpoint: None,
         };

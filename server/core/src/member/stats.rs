@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Member;
-use super::clients::quota;
+
 use crate::time::Monotonic;
 
 /// Statistics of a running member.

@@ -227,9 +227,16 @@ impl<W> PendingWork<W> {
     pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Box<Work> {
         self.last += 1;
         let id = WorkId(self.last);
-        let queue = WorkQueue::LongReads;
         let job = Job::Discard(Garbage { _value: Box::new(garbage) });
-        Box::new(Work { id, view, job, queue, weight: 1, call: None, waiter: Weak::new() })
+        Box::new(Work {
+            id,
+            view,
+            job,
+            queue: WorkQueue::LongReads,
+            weight: 1,
+            call: None,
+            waiter: Weak::new(),
+        })
     }
 
     pub fn take(&mut self, id: WorkId) -> Option<W> {

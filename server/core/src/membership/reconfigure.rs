@@ -67,8 +67,8 @@ impl Membership {
         connectivity: Connectivity<'_>,
     ) -> Result<(), Refused> {
         let requested = ("requested-member-add", describe(member));
+        let voters: Vec<&MemberInfo> = self.voters().collect();
         if !member.is_learner {
-            let voters: Vec<&MemberInfo> = self.voters().collect();
             // Growing a cluster of one is how a cluster is rebuilt from a single survivor.
             let from_one = voters.len() == 1 && started(&voters) == 1;
             if !from_one && started(&voters) < quorum(voters.len() + 1) {
@@ -76,7 +76,6 @@ impl Membership {
                 return Err(few_started("add", first, requested, identity));
             }
         }
-        let voters: Vec<&MemberInfo> = self.voters().collect();
         if voters.len() == 1
             || connectivity.count(identity.member, &voters) >= quorum(voters.len() + 1)
         {

@@ -51,7 +51,9 @@ mod tests {
         let check = |key: &str, end: &[u8], inside: &str| {
             let bounds = KeyRange::new(key.as_bytes(), end).bounds();
             let range = bounds.map(|(start, end)| (Bound::Included(start), end));
-            let contains = |key: &[u8]| range.is_some_and(|range| range.contains(&key));
+            let contains = |key: &[u8]| {
+                range.is_some_and(|range| RangeBounds::<&[u8]>::contains(&range, &key))
+            };
             let all = ["a", "aa", "b", "c", "\u{7f}"];
             let found: Vec<_> = all.iter().filter(|k| contains(k.as_bytes())).collect();
             let expected: Vec<_> =

@@ -289,8 +289,7 @@ impl State {
         let ttl = self.lessor.grant(grant.id, grant.ttl, now)?;
         self.record(|| schema::lease_granted(grant.id, ttl, 0));
         let header = self.header();
-        let error = String::new();
-        Ok(pb::LeaseGrantResponse { header, id: grant.id, ttl, error })
+        Ok(pb::LeaseGrantResponse { header, id: grant.id, ttl, error: String::new() })
     }
 
     fn revoke(

@@ -14,6 +14,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
+use crate::net::socket::Security;
 use crate::telemetry::log::Log;
 
 /// Which set of TLS flags applies.
@@ -60,7 +61,7 @@ impl Side {
         let metrics =
             config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
         let mut urls = self.urls(config).into_iter().chain(metrics);
-        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+        urls.any(|url| Security::of(url) == Security::Tls)
     }
 
     fn urls(self, config: &Config) -> Vec<&String> {

@@ -1,7 +1,7 @@
 //! Exports spans to an OpenTelemetry collector over plaintext gRPC, as etcd does
 //! (`--distributed-tracing-address`).
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -14,11 +14,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The receive window for the collector's responses.
 const WINDOW_BYTES: u32 = 1 << 16;
-
-/// Why the collector did not take the spans.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ExportError(String);
 
 /// A collector, and the connection to it once there is one.
 pub struct Collector {
@@ -38,18 +33,18 @@ impl Collector {
     ///
     /// If the collector is unreachable, breaks the connection or refuses the call; the next call
     /// connects anew.
-    pub fn send(&mut self, spans: &[u8]) -> Result<(), ExportError> {
+    pub fn send(&mut self, spans: &[u8]) -> io::Result<()> {
         let result = self.try_export(spans);
         if result.is_err() {
             self.connection = None;
         }
-        result.map_err(ExportError)
+        result
     }
 
-    fn try_export(&mut self, spans: &[u8]) -> Result<(), String> {
+    fn try_export(&mut self, spans: &[u8]) -> io::Result<()> {
         let (stream, channel) = match &mut self.connection {
             Some(connection) => connection,
-            none => none.insert(connect(&self.address).map_err(|error| error.to_string())?),
+            none => none.insert(connect(&self.address)?),
         };
         while !channel.is_ready() {
             exchange(stream, channel)?;
@@ -62,8 +57,10 @@ impl Collector {
                     ChannelEvent::Ended { stream, ending } if stream == call => {
                         return match ending {
                             Ending::Done => Ok(()),
-                            Ending::Unprocessed => Err("the collector accepts no calls".to_owned()),
-                            Ending::Failed(_, text) => Err(text),
+                            Ending::Unprocessed => {
+                                Err(io::Error::other("the collector accepts no calls"))
+                            }
+                            Ending::Failed(_, text) => Err(io::Error::other(text)),
                         };
                     }
                     _ => {}
@@ -73,7 +70,7 @@ impl Collector {
     }
 }
 
-fn connect(address: &str) -> std::io::Result<(TcpStream, Channel)> {
+fn connect(address: &str) -> io::Result<(TcpStream, Channel)> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -82,14 +79,14 @@ fn connect(address: &str) -> std::io::Result<(TcpStream, Channel)> {
 }
 
 /// Writes pending output, then reads once and returns the resulting events.
-fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> Result<Vec<ChannelEvent>, String> {
+fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> io::Result<Vec<ChannelEvent>> {
     let mut buffer = [0; 4096];
-    stream.write_all(&channel.take_output()).map_err(|error| error.to_string())?;
-    let size = stream.read(&mut buffer).map_err(|error| error.to_string())?;
+    stream.write_all(&channel.take_output())?;
+    let size = stream.read(&mut buffer)?;
     if size == 0 {
-        return Err("the collector closed the connection".to_owned());
+        return Err(io::Error::other("the collector closed the connection"));
     }
     let mut events = Vec::new();
-    channel.receive(&buffer[..size], &mut events).map_err(|error| error.to_string())?;
+    channel.receive(&buffer[..size], &mut events).map_err(io::Error::other)?;
     Ok(events)
 }

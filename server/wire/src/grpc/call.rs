@@ -176,13 +176,10 @@ impl Call {
     ) -> Result<Taken, Status> {
         let mut next = if data.is_empty() { None } else { self.messages.push(data) };
         loop {
-            let message = match next.take() {
-                Some(message) => message,
-                None => match self.messages.next(settings.message_bytes)? {
-                    Some(message) => message,
-                    None => break,
-                },
-            };
+            if next.is_none() {
+                next = self.messages.next(settings.message_bytes)?;
+            }
+            let Some(message) = next.take() else { break };
             self.counts.received += 1;
             self.counts.received_bytes += message.len() as u64;
             if let Method::HealthCheck | Method::HealthList | Method::HealthWatch = self.method {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use detcd::api::Code;
+use percent_encoding::percent_decode;
 
 use super::message::Messages;
 use crate::h2::{Answer, Broken, Caller, Field, Fields, Framer};
@@ -263,7 +264,8 @@ impl Ending {
         }
         let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
         let number = str::from_utf8(&code.value).ok().and_then(|it| it.parse().ok());
-        Ok(Ending::Failed(Code::of_number(number), unescaped(text)))
+        let text = percent_decode(text).decode_utf8_lossy().into_owned();
+        Ok(Ending::Failed(Code::of_number(number), text))
     }
 
     /// The outcome of a call whose stream the server has reset with this error code.
@@ -276,23 +278,6 @@ impl Ending {
             }
         }
     }
-}
-
-/// Decodes a percent-encoded string.
-fn unescaped(text: &[u8]) -> String {
-    let mut plain = Vec::new();
-    let mut left = text;
-    while let Some((first, rest)) = left.split_first() {
-        let digits = rest.first_chunk::<2>().and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let byte;
-        (byte, left) = match (first, escaped) {
-            (b'%', Some(byte)) => (byte, &rest[2..]),
-            _ => (*first, rest),
-        };
-        plain.push(byte);
-    }
-    String::from_utf8_lossy(&plain).into_owned()
 }
 
 #[cfg(test)]

@@ -331,11 +331,10 @@ impl GrpcConnection {
                     self.data(stream, data, is_last, inputs);
                 }
                 Event::Reset { stream } => {
-                    let call = self.calls.remove(stream);
-                    if let Some(call) = &call {
-                        self.ended(call, Code::Cancelled);
+                    if let Some(call) = self.calls.remove(stream) {
+                        self.ended(&call, Code::Cancelled);
+                        inputs.extend(cancellation(self.id(stream), &call));
                     }
-                    inputs.extend(call.and_then(|call| cancellation(self.id(stream), &call)));
                 }
                 Event::Sent { stream, bytes } => {
                     (self.pinged_at, self.strikes) = (None, 0);

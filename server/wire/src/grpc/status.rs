@@ -1,10 +1,10 @@
 //! The status of a call: a code and a message, sent in the trailers.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 
 use detcd::api::{CallError, Code};
 use detcd::config::CompatVersion;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::h2::Fields;
 
@@ -48,10 +48,7 @@ impl Status {
 
     /// The trailers that carry this status.
     pub fn fields(&self) -> Fields {
-        vec![
-            ("grpc-status", number(self.code)),
-            ("grpc-message", percent_encoded(self.message.clone())),
-        ]
+        vec![("grpc-status", number(self.code)), ("grpc-message", percent_encoded(&self.message))]
     }
 }
 
@@ -63,19 +60,14 @@ fn number(code: Code) -> Cow<'static, str> {
     NUMBERS[code as usize].into()
 }
 
-fn percent_encoded(text: Cow<'static, str>) -> Cow<'static, str> {
-    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'%';
-    if text.bytes().all(is_plain) {
-        return text;
+/// Escapes `%` and all but printable ASCII. A static text without them stays static, so that the
+/// HPACK encoder indexes it.
+fn percent_encoded(text: &Cow<'static, str>) -> Cow<'static, str> {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    match text {
+        Cow::Borrowed(text) => utf8_percent_encode(text, ESCAPED).into(),
+        Cow::Owned(text) => utf8_percent_encode(text, ESCAPED).to_string().into(),
     }
-    let mut encoded = String::with_capacity(text.len() + 8);
-    for byte in text.bytes() {
-        match is_plain(byte) {
-            true => encoded.push(char::from(byte)),
-            false => write!(encoded, "%{byte:02X}").expect("a string takes all"),
-        }
-    }
-    encoded.into()
 }
 
 #[cfg(test)]

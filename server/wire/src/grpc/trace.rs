@@ -39,17 +39,13 @@ impl Parent {
     }
 }
 
-/// Decodes exactly `N` bytes of lowercase hex.
+/// Decodes exactly `N` bytes (at most 16) of lowercase hex.
 fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
     let is_plain = |digit: u8| matches!(digit, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != 2 * N || !text.bytes().all(is_plain) {
         return None;
     }
-    let mut bytes = [0; N];
-    for (index, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
-    }
-    Some(bytes)
+    u128::from_str_radix(text, 16).ok()?.to_be_bytes().last_chunk().copied()
 }
 
 #[cfg(test)]

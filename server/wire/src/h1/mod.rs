@@ -181,18 +181,24 @@ pub struct Reader {
     /// The partial message that `next` has accumulated.
     message: Option<(Head, BytesMut)>,
     /// The client may hold back the current body until it gets `100 Continue`.
-    owes_continue: bool,
+    must_send_continue: bool,
 }
 
 impl Reader {
     /// A reader for the server side.
     pub fn of_requests() -> Reader {
-        Reader { reads_requests: true, seen: 0, left: None, message: None, owes_continue: false }
+        Reader {
+            reads_requests: true,
+            seen: 0,
+            left: None,
+            message: None,
+            must_send_continue: false,
+        }
     }
 
     /// A reader for the client side.
     pub fn of_responses() -> Reader {
-        Reader { reads_requests: false, seen: 0, left: None, message: None, owes_continue: false }
+        Reader { reads_requests: false, ..Reader::of_requests() }
     }
 
     /// Returns the next message once it is complete.
@@ -252,7 +258,7 @@ impl Reader {
 
     /// Writes `100 Continue`, once, if the current request has asked for it.
     pub fn write_continue(&mut self, out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.owes_continue) {
+        if std::mem::take(&mut self.must_send_continue) {
             out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
     }
@@ -314,7 +320,7 @@ impl Reader {
         self.seen = 0;
         let head = Head { start, is_http_1_0: version == Some(0), fields: known };
         self.left = Some(left(&head)?);
-        self.owes_continue = head.has_token("expect", "100-continue")
+        self.must_send_continue = head.has_token("expect", "100-continue")
             && !head.is_http_1_0
             && self.left != Some(Left::Bytes(0));
         Ok(Some(head))

@@ -57,6 +57,8 @@ enum Violation {
 
 type Checked<T = ()> = Result<T, Violation>;
 
+const FRAME_SIZE: Violation = Violation::Connection(ErrorCode::FrameSizeError);
+const FLOW_CONTROL: Violation = Violation::Connection(ErrorCode::FlowControlError);
 const PROTOCOL: Violation = Violation::Connection(ErrorCode::ProtocolError);
 
 /// A client's connection.
@@ -200,7 +202,7 @@ impl Connection {
         let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok(false) };
         let head = FrameHead::read(head);
         if head.length > PAYLOAD_MAX {
-            return Err(Violation::Connection(ErrorCode::FrameSizeError));
+            return Err(FRAME_SIZE);
         }
         if input.len() < HEAD_BYTES + head.length {
             return Ok(false);
@@ -273,7 +275,7 @@ impl Connection {
         let taken = payload.len() as i64;
         self.receive_window -= taken;
         if self.receive_window < 0 {
-            return Err(Violation::Connection(ErrorCode::FlowControlError));
+            return Err(FLOW_CONTROL);
         }
         if self.receive_window < CONNECTION_WINDOW / 2 {
             let more = CONNECTION_WINDOW - self.receive_window;
@@ -337,7 +339,7 @@ impl Connection {
             let is_own = depends_on(parent) == head.stream;
             block.advance(5);
             if is_own {
-                return Err(Violation::Connection(ErrorCode::ProtocolError));
+                return Err(PROTOCOL);
             }
         }
         let is_client = !head.stream.is_multiple_of(2);
@@ -473,7 +475,7 @@ impl Connection {
     ) -> Checked {
         let id = head.stream;
         if payload.len() != 4 {
-            return Err(Violation::Connection(ErrorCode::FrameSizeError));
+            return Err(FRAME_SIZE);
         }
         if id == 0 || id > self.newest {
             return Err(PROTOCOL);
@@ -493,20 +495,20 @@ impl Connection {
         }
         let is_ack = head.has(flag::ACK);
         if !payload.len().is_multiple_of(6) || is_ack && !payload.is_empty() {
-            return Err(Violation::Connection(ErrorCode::FrameSizeError));
+            return Err(FRAME_SIZE);
         }
         if is_ack {
             return Ok(());
         }
         self.charge_flood_budget()?;
         let mut window = None;
-        for setting in payload.chunks_exact(6) {
-            let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
-            match u16::from_be_bytes([setting[0], setting[1]]) {
+        for &[high, low, ref value @ ..] in payload.as_chunks::<6>().0 {
+            let value = u32::from_be_bytes(*value);
+            match u16::from_be_bytes([high, low]) {
                 1 => self.encoder.limit(value),
                 2 if value > 1 => return Err(PROTOCOL),
                 4 if i64::from(value) > WINDOW_MAX => {
-                    return Err(Violation::Connection(ErrorCode::FlowControlError));
+                    return Err(FLOW_CONTROL);
                 }
                 4 => window = Some(i64::from(value)),
                 5 if value < PAYLOAD_MAX as u32 || value > PAYLOAD_LIMIT => return Err(PROTOCOL),
@@ -534,7 +536,7 @@ impl Connection {
         for (id, stream) in &mut self.streams {
             stream.send_window += more;
             if stream.send_window > WINDOW_MAX {
-                return Err(Violation::Connection(ErrorCode::FlowControlError));
+                return Err(FLOW_CONTROL);
             }
             due.push(*id);
         }
@@ -547,7 +549,7 @@ impl Connection {
             return Err(PROTOCOL);
         }
         if payload.len() != 8 {
-            return Err(Violation::Connection(ErrorCode::FrameSizeError));
+            return Err(FRAME_SIZE);
         }
         if !head.has(flag::ACK) {
             self.charge_flood_budget()?;
@@ -563,8 +565,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Checked {
-        let more: [u8; 4] =
-            payload.try_into().map_err(|_| Violation::Connection(ErrorCode::FrameSizeError))?;
+        let more: [u8; 4] = payload.try_into().map_err(|_| FRAME_SIZE)?;
         let more = i64::from(u32::from_be_bytes(more) & 0x7fff_ffff);
         let id = head.stream;
         if id == 0 {
@@ -573,7 +574,7 @@ impl Connection {
                 return Err(PROTOCOL);
             }
             if self.send_window > WINDOW_MAX {
-                return Err(Violation::Connection(ErrorCode::FlowControlError));
+                return Err(FLOW_CONTROL);
             }
         } else if let Some(stream) = self.streams.get_mut(&id) {
             stream.send_window += more;

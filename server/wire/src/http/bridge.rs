@@ -138,8 +138,8 @@ impl Bridge {
         let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
         http.stream = Some(stream);
         let wants_body = head.method != "HEAD";
-        let response = Reader::of_responses();
-        self.pages.insert(stream, Page { http, request, wants_body, response });
+        self.pages
+            .insert(stream, Page { http, request, wants_body, response: Reader::of_responses() });
     }
 }
 

@@ -376,11 +376,15 @@ impl PeerConnections {
         self.due.set(None);
         let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
         let number = idle.unwrap_or_else(|| self.next_number());
-        let reader = Reader::of_responses();
-        let head = None;
-        let body = BytesMut::new();
         let deadline = context.now.monotonic.after(timeout);
-        let role = Role::Client { purpose, reader, head, body, deadline, answer_timeout };
+        let role = Role::Client {
+            purpose,
+            reader: Reader::of_responses(),
+            head: None,
+            body: BytesMut::new(),
+            deadline,
+            answer_timeout,
+        };
         self.connections.insert(number, Connection { output, database, role, is_stalling: false });
         if idle.is_some() {
             self.touched.insert(number);

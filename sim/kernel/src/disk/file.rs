@@ -1,26 +1,18 @@
 //! The operations on an open file.
 
 use std::io;
-use std::sync::{Arc, Mutex};
 
+use super::Disk;
 use super::names::InodeNumber;
-use super::state::State;
-use super::{Pages, dead, digest, lock};
+
+use super::{Pages, digest, lock};
 
 /// An open file. It refers to an inode, so renames and unlinks do not affect it.
 #[derive(Debug)]
 pub struct File {
-    pub(super) state: Arc<Mutex<State>>,
-    pub(super) epoch: u64,
+    pub(super) disk: Disk,
     pub(super) node: InodeNumber,
     pub(super) handle: u64,
-}
-
-impl File {
-    fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        let mut state = lock(&self.state);
-        if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
-    }
 }
 
 #[allow(clippy::len_without_is_empty)]
@@ -31,7 +23,7 @@ impl File {
     ///
     /// If a fault is injected.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.run(|state| state.read(self.node, offset, buffer))
+        self.disk.run(|state| state.read(self.node, offset, buffer))
     }
 
     /// Writes all of `data` at an offset.
@@ -40,7 +32,7 @@ impl File {
     ///
     /// If the file would be too large, the disk is full or read-only, or a fault is injected.
     pub fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.run(|state| state.write(self.node, offset, data))
+        self.disk.run(|state| state.write(self.node, offset, data))
     }
 
     /// Makes the content durable.
@@ -49,7 +41,7 @@ impl File {
     ///
     /// If the disk is read-only, or a fault is injected.
     pub fn sync_data(&mut self) -> io::Result<()> {
-        self.run(|state| state.sync(self.node))
+        self.disk.run(|state| state.sync(self.node))
     }
 
     /// Truncates or extends the file.
@@ -58,7 +50,7 @@ impl File {
     ///
     /// If the file would be too large or grow on a full disk, or the disk is read-only.
     pub fn set_len(&mut self, len: u64) -> io::Result<()> {
-        self.run(|state| state.set_len(self.node, len))
+        self.disk.run(|state| state.set_len(self.node, len))
     }
 
     /// The length in bytes.
@@ -67,7 +59,7 @@ impl File {
     ///
     /// Only if the process that opened the file has ended.
     pub fn len(&self) -> io::Result<u64> {
-        self.run(|state| Ok(state.file(self.node).len()))
+        self.disk.run(|state| Ok(state.file(self.node).len()))
     }
 
     /// The number of its inode.
@@ -77,7 +69,7 @@ impl File {
 
     /// The length without the zeros at the end. Not a disk operation.
     pub fn used(&self) -> u64 {
-        lock(&self.state).file(self.node).used()
+        lock(&self.disk.state).file(self.node).used()
     }
 
     /// Takes the file's exclusive lock.
@@ -86,7 +78,7 @@ impl File {
     ///
     /// `WouldBlock` if another handle holds it.
     pub fn try_lock(&mut self) -> io::Result<()> {
-        self.run(|state| state.try_lock(self.node, self.handle))
+        self.disk.run(|state| state.try_lock(self.node, self.handle))
     }
 
     /// Another handle to the file, without its lock. Not a disk operation.
@@ -95,8 +87,8 @@ impl File {
     ///
     /// Only if the process that opened the file has ended.
     pub fn duplicate(&self) -> io::Result<File> {
-        let handle = self.run(|state| Ok(state.add_handle(self.node)))?;
-        Ok(File { state: Arc::clone(&self.state), epoch: self.epoch, node: self.node, handle })
+        let handle = self.disk.run(|state| Ok(state.add_handle(self.node)))?;
+        Ok(self.disk.handle((self.node, handle)))
     }
 
     /// Like `read_at`, for a worker thread outside the disk's I/O queues (lanes). The read takes
@@ -106,24 +98,24 @@ impl File {
     ///
     /// If a fault is injected.
     pub fn read_beside(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.run(|state| state.read_beside(self.node, offset, buffer))
+        self.disk.run(|state| state.read_beside(self.node, offset, buffer))
     }
 
     /// A pseudo-random number for deciding whether the page cache holds `offset`. It changes with
     /// every disk operation, and consumes nothing from the random streams.
     pub fn eviction_draw(&self, offset: u64) -> u64 {
-        digest(&(lock(&self.state).trace ^ offset).to_le_bytes())
+        digest(&(lock(&self.disk.state).trace ^ offset).to_le_bytes())
     }
 
     /// Whether the file shares pages with the image given to `Disk::share_pages_with`.
     pub fn shares_base(&self) -> bool {
-        self.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
+        self.disk.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
     }
 
     /// Maps the file, in the time that it takes to read it. Fails if a read would.
     pub fn map(&mut self, len: u64) -> Option<Pages> {
         const READAHEAD_BYTES: usize = 128 << 10;
-        let pages = self.run(|state| {
+        let pages = self.disk.run(|state| {
             let pages = state.file(self.node).pages();
             Ok((!state.faults.next_read).then(|| pages.clone()))
         });
@@ -139,8 +131,8 @@ impl File {
 impl Drop for File {
     fn drop(&mut self) {
         // A handle may be dropped by a panic in the middle of an operation.
-        if let Ok(mut state) = self.state.try_lock()
-            && state.epoch == self.epoch
+        if let Ok(mut state) = self.disk.state.try_lock()
+            && state.epoch == self.disk.epoch
         {
             state.close(self.node, self.handle);
         }

@@ -157,7 +157,7 @@ impl Inode {
             self.latent.retain(|latent| !touched.contains(&latent.sector));
         }
         if delivery != Delivery::Faithful {
-            touched.clone().for_each(|sector| self.keep_latent(sector, end));
+            touched.clone().for_each(|sector| self.keep_latent(sector, sector, end));
         }
         let undo = (!self.pages.is_hole(offset, data.len())).then_some(self.undo.len());
         if undo.is_some() {
@@ -169,17 +169,15 @@ impl Inode {
         self.pages.grow(offset + data.len() as u64);
         if let Delivery::Misdirected { to_sector } = delivery {
             for (at, sector) in touched.enumerate() {
-                let mut content = [0; SECTOR as usize];
-                self.pages.read(sector * SECTOR, &mut content);
-                self.latent.push(Latent { end, sector: to_sector + at as u64, content });
+                self.keep_latent(sector, to_sector + at as u64, end);
             }
         }
     }
 
-    /// After a power loss, the sector will hold what it holds now.
-    fn keep_latent(&mut self, sector: u64, end: u64) {
+    /// After a power loss, `sector` will hold what the sector `source` holds now.
+    fn keep_latent(&mut self, source: u64, sector: u64, end: u64) {
         let mut content = [0; SECTOR as usize];
-        self.pages.read(sector * SECTOR, &mut content);
+        self.pages.read(source * SECTOR, &mut content);
         self.latent.push(Latent { end, sector, content });
     }
 
@@ -225,7 +223,7 @@ impl Inode {
         let touched: BTreeSet<u64> = writes.flatten().collect();
         for sector in touched {
             if rng.below(2) == 0 {
-                self.keep_latent(sector, end);
+                self.keep_latent(sector, sector, end);
             }
         }
         for at in synced..self.journal.len() {
@@ -296,6 +294,11 @@ impl Inode {
         self.journal.clear();
         self.undo.clear();
         self.syncs.clear();
+        self.close_handles();
+    }
+
+    /// Forgets all handles and the lock, as when the process ends.
+    pub fn close_handles(&mut self) {
         self.locked_by = None;
         self.handles = 0;
     }

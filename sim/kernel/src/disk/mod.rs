@@ -416,17 +416,15 @@ impl Disk {
 
     fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = lock(&self.state);
-        if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
+        if state.epoch != self.epoch {
+            return Err(io::Error::other("the process that had this disk open has ended"));
+        }
+        operation(&mut state)
     }
 
     fn handle(&self, (node, handle): (InodeNumber, u64)) -> File {
-        let state = Arc::clone(&self.state);
-        File { state, epoch: self.epoch, node, handle }
+        File { disk: self.clone(), node, handle }
     }
-}
-
-fn dead() -> io::Error {
-    io::Error::other("the process that had this disk open has ended")
 }
 
 /// The operations of a process, which fail as those of POSIX do. They all fail, as do those of its

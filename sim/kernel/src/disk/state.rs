@@ -16,7 +16,7 @@ use super::{Attributes, Lines};
 use crate::seed::{Draw, Stream, Streams};
 
 /// The factor by which operations in flight speed up when a slow device recovers.
-const MENDED_TIMES: u64 = 100;
+const RECOVERY_SPEEDUP: u64 = 100;
 
 /// A journal is committed at least this often: the default of ext4.
 const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
@@ -147,10 +147,6 @@ fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) ->
     format!("{begun} {index} disk {name} {content} until {}", end.trim_start())
 }
 
-fn injected() -> io::Error {
-    io::Error::other("input/output error")
-}
-
 impl State {
     pub(super) fn new(times: DiskTimes, mut rng: Stream) -> State {
         let fault_rng = rng.split();
@@ -236,6 +232,12 @@ impl State {
         end
     }
 
+    /// Counts an injected I/O error, and returns it.
+    fn fail<T>(&mut self) -> io::Result<T> {
+        self.fault_counts.failed += 1;
+        Err(io::Error::other("input/output error"))
+    }
+
     fn name_operation(&mut self, code: u64, path: &str) -> u64 {
         self.operation(Kind::Metadata, &[code], path.as_bytes())
     }
@@ -280,13 +282,18 @@ impl State {
         self.handles
     }
 
-    pub(super) fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+    /// Queues the creation of a file's name. Returns its directory, the name and the end time.
+    fn new_name<'a>(&mut self, path: &'a str) -> io::Result<(InodeNumber, &'a str, u64)> {
         let (dir, name) = self.names.find_parent(path)?;
         if self.names.get(dir, name).is_some() {
             return Err(ErrorKind::AlreadyExists.into());
         }
         self.require_space()?;
-        let end = self.name_operation(2, path);
+        Ok((dir, name, self.name_operation(2, path)))
+    }
+
+    pub(super) fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+        let (dir, name, end) = self.new_name(path)?;
         self.collect();
         let node = self.new_node();
         self.files.insert(node, Inode::over(self.base.clone()));
@@ -330,12 +337,7 @@ impl State {
 
     pub(super) fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
         let node = self.find_file(from)?;
-        let (dir, name) = self.names.find_parent(to)?;
-        if self.names.get(dir, name).is_some() {
-            return Err(ErrorKind::AlreadyExists.into());
-        }
-        self.require_space()?;
-        let end = self.name_operation(2, to);
+        let (dir, name, end) = self.new_name(to)?;
         self.names.set(dir, name, Some(node), end);
         Ok(())
     }
@@ -427,8 +429,7 @@ impl State {
         let end = self.operation_after(waits, Kind::Sync, &[8], path.as_bytes());
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
-            self.fault_counts.failed += 1;
-            return Err(injected());
+            return self.fail();
         }
         self.fault_counts.faked += u64::from(self.faults.names_lie);
         if !self.faults.names_lie {
@@ -462,8 +463,7 @@ impl State {
 
     fn end_read(&mut self, size: usize) -> io::Result<usize> {
         if std::mem::take(&mut self.faults.next_read) {
-            self.fault_counts.failed += 1;
-            return Err(injected());
+            return self.fail();
         }
         Ok(size)
     }
@@ -475,8 +475,7 @@ impl State {
         let end = self.operation(Kind::Write, &[10, node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
-            self.fault_counts.failed += 1;
-            return Err(injected());
+            return self.fail();
         }
         let delivery = self.delivery(node, offset);
         let now = self.queue.now();
@@ -520,10 +519,9 @@ impl State {
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
-            self.fault_counts.failed += 1;
             let inode = self.files.get_mut(&node).expect("an open file is in the table");
             inode.fail_sync(now, end, &mut self.fault_rng);
-            return Err(injected());
+            return self.fail();
         }
         self.fault_counts.faked += u64::from(self.faults.syncs_lie);
         if !self.faults.syncs_lie {
@@ -578,10 +576,7 @@ impl State {
         self.epoch += 1;
         self.queue.clear(at);
         self.faults.hung_since = self.faults.hung_since.map(|since| since.max(at));
-        for file in self.files.values_mut() {
-            file.handles = 0;
-            file.locked_by = None;
-        }
+        self.files.values_mut().for_each(Inode::close_handles);
     }
 
     pub(super) fn kill(&mut self, at: u64) {
@@ -625,14 +620,14 @@ impl State {
         self.faults.next_read = false;
         self.faults.next_write = false;
         self.faults.next_sync = false;
-        self.keep_promises(now);
+        self.end_faked_syncs(now);
         let hung = self.faults.hung_since.take().map(|since| (since, now.saturating_sub(since)));
         if let Some((since, by)) = hung {
             self.shift_all(Shift::Later { since, by });
         }
         if was_slow {
             // Operations in flight were scheduled entirely at the slow speed.
-            self.shift_all(Shift::Sooner { since: now, times: MENDED_TIMES });
+            self.shift_all(Shift::Sooner { since: now, times: RECOVERY_SPEEDUP });
         }
         hung.map_or(0, |(_, by)| by)
     }
@@ -655,7 +650,7 @@ impl State {
     }
 
     /// Ends the lying-sync faults, and makes the falsely synced and all later changes durable.
-    fn keep_promises(&mut self, now: u64) {
+    fn end_faked_syncs(&mut self, now: u64) {
         if std::mem::take(&mut self.faults.names_lie) {
             let end = self.queue.free_at().max(now);
             self.names.sync_all(end);
@@ -674,10 +669,7 @@ impl State {
         self.files.clone_from(&other.files);
         self.attributes.clone_from(&other.attributes);
         self.last_node = other.last_node;
-        for file in self.files.values_mut() {
-            file.handles = 0;
-            file.locked_by = None;
-        }
+        self.files.values_mut().for_each(Inode::close_handles);
         self.epoch += 1;
         self.trace = mix(self.trace, other.trace);
     }

@@ -137,8 +137,9 @@ impl Shift {
     /// Shifts an end time. `u64::MAX` (never) is left alone.
     pub(super) fn apply(self, moment: &mut u64) {
         match self {
-            Shift::Later { since, by } if *moment > since && *moment != u64::MAX => *moment += by,
-            Shift::Sooner { since, times } if *moment > since && *moment != u64::MAX => {
+            _ if *moment == u64::MAX => {}
+            Shift::Later { since, by } if *moment > since => *moment += by,
+            Shift::Sooner { since, times } if *moment > since => {
                 *moment = since + (*moment - since).div_ceil(times);
             }
             Shift::Later { .. } | Shift::Sooner { .. } => {}

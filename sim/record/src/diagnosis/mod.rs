@@ -9,6 +9,8 @@ mod signature;
 mod tests;
 mod waivers;
 
+pub use self::loss::is_change;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 

@@ -89,9 +89,12 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
     let file = disk.read(&at.path).expect("it was saved");
     let outcome = match detcd::backup::verify(&file).and_then(|()| content(file.clone())) {
         Ok(Content { revision, index }) => {
-            let size_bytes = saved.size_bytes;
-            let version = saved.version;
-            let body = Body::Snapshot { size_bytes, version, revision, index };
+            let body = Body::Snapshot {
+                size_bytes: saved.size_bytes,
+                version: saved.version,
+                revision,
+                index,
+            };
             Outcome::Ok(Reply { header: Header::default(), body })
         }
         Err(error) => Outcome::Fail(error.to_string()),

@@ -322,11 +322,17 @@ pub trait World: Hosts + Faults + Clients {
     /// Advances time to the next event, but not past `until`.
     fn advance(&mut self, until: Time) -> WorldEvent;
     /// Its offline tools, if it has [`Capability::Backups`].
-    fn backups(&mut self) -> Option<&mut dyn Backups>;
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        None
+    }
     /// The world as a simulation, if it has [`Capability::VirtualTime`].
-    fn simulation(&self) -> Option<&dyn Simulation>;
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        None
+    }
     /// The same, to change it.
-    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation>;
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        None
+    }
 
     /// Learns what the runner has just done or seen, for a user who watches the run.
     fn announce(&mut self, _event: &NemesisEvent) {}

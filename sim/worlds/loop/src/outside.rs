@@ -14,17 +14,11 @@ use detsim_world::{AppEvent, WorldEvent};
 
 use super::LoopWorld;
 
-/// A connection of a program outside the world.
-#[derive(Debug)]
-struct Connection {
-    /// What the program has written, until the connection is established.
-    unsent: Option<Vec<Bytes>>,
-}
-
 /// The connections of programs outside the world.
 #[derive(Debug, Default)]
 pub(super) struct Outside {
-    connections: BTreeMap<SocketId, Connection>,
+    /// For each connection, the bytes that wait until it is established; `None` afterwards.
+    connections: BTreeMap<SocketId, Option<Vec<Bytes>>>,
     taps: Taps<SocketId>,
     answers: Vec<(SocketId, Option<Bytes>)>,
 }
@@ -63,7 +57,7 @@ impl LoopWorld {
         let socket = kernel.connect(CLIENTS, client_address(member), 0);
         // Its bytes have crossed the other network on their way here.
         kernel.bypass_carrier(socket);
-        self.outside.connections.insert(socket, Connection { unsent: Some(Vec::new()) });
+        self.outside.connections.insert(socket, Some(Vec::new()));
         self.outside.taps.open(socket, member);
         socket
     }
@@ -71,7 +65,7 @@ impl LoopWorld {
     /// Sends a program's bytes.
     pub fn write(&mut self, socket: SocketId, bytes: Bytes) {
         let Some(connection) = self.outside.connections.get_mut(&socket) else { return };
-        match &mut connection.unsent {
+        match connection {
             Some(unsent) => unsent.push(bytes),
             None => {
                 let events = self.outside.taps.sent(&socket, &bytes);
@@ -105,7 +99,7 @@ impl LoopWorld {
         let connection = self.outside.connections.get_mut(&socket).expect("it is a program's");
         match event {
             Event::Writable(_) => {
-                for bytes in connection.unsent.take().unwrap_or_default() {
+                for bytes in connection.take().unwrap_or_default() {
                     self.write(socket, bytes);
                 }
             }

@@ -12,6 +12,7 @@ use detsim_client::tap::Taps;
 use detsim_record::{MemberIndex, Time};
 use detsim_world::{AppEvent, Program, World, WorldError, WorldEvent};
 
+use crate::io_error;
 use crate::relay::Overheard;
 use crate::{CERTIFICATES, ProcessWorld};
 
@@ -88,11 +89,10 @@ impl ProcessWorld {
         let mut program = program.with_certificates(&certificates.display().to_string());
         let member = &mut self.members[host];
         let sdk = member.host.data("claims.jsonl");
-        let broken =
-            |path: &Path, error| WorldError::Harness(format!("{}: {error}", path.display()));
+
         let created =
             std::fs::create_dir_all(member.host.data("")).and_then(|()| File::create(&sdk));
-        let claims = created.and_then(|_| File::open(&sdk)).map_err(|error| broken(&sdk, error))?;
+        let claims = created.and_then(|_| File::open(&sdk)).map_err(io_error(&sdk))?;
         // A proxy of this machine must not get what is meant for the members.
         let direct = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
         let own = [(app::SDK_OUTPUT, sdk.display().to_string()), ("no_proxy", direct)];

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
+use crate::io_error;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim_hosts::backup;
 use detsim_language::ast::Origin;
@@ -17,10 +18,7 @@ use super::{ProcessWorld, confine, failed};
 /// Runs a tool to completion.
 fn run(command: &mut Command) -> Result<Output, WorldError> {
     let ran = command.env_clear().stdin(Stdio::null()).output();
-    ran.map_err(|error| {
-        let tool = Path::new(command.get_program());
-        WorldError::Harness(format!("{}: {error}", tool.display()))
-    })
+    ran.map_err(io_error(command.get_program().as_ref()))
 }
 
 /// The exit status of a failed tool.
@@ -80,17 +78,15 @@ impl Backups for ProcessWorld {
 
     fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
         let file = self.backup_file(name);
-        let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
-        let mut bytes = std::fs::read(&file).map_err(harness)?;
+        let mut bytes = std::fs::read(&file).map_err(io_error(&file))?;
         backup::corrupt_backup(&mut bytes, damage);
-        std::fs::write(&file, bytes).map_err(harness)
+        std::fs::write(&file, bytes).map_err(io_error(&file))
     }
 
     fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
         let (bytes, imported) = backup::obtain(origin)?;
         let file = self.backup_file(name);
-        let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
-        std::fs::write(&file, &bytes).map_err(harness)?;
+        std::fs::write(&file, &bytes).map_err(io_error(&file))?;
         Ok((imported, bytes.len() as u64))
     }
 }
@@ -114,11 +110,10 @@ impl ProcessWorld {
     /// Runs a tool on a member's disk.
     fn run_tool(&mut self, member: MemberIndex, mut command: Command) -> Result<(), WorldError> {
         let disk = self.members[member].host.data("");
-        let harness = |error| WorldError::Harness(format!("{}: {error}", disk.display()));
-        std::fs::create_dir_all(&disk).map_err(harness)?;
+        std::fs::create_dir_all(&disk).map_err(io_error(&disk))?;
         let started = Instant::now();
         let output = run(command.current_dir(&disk))?;
-        self.members[member].host.log_tool(started, &output.stderr).map_err(harness)?;
+        self.members[member].host.log_tool(started, &output.stderr).map_err(io_error(&disk))?;
         let result = if output.status.success() { Ok(()) } else { Err(exit(&output)) };
         self.waiting.push_back(WorldEvent::Restored { member, result });
         Ok(())

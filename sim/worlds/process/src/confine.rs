@@ -9,6 +9,7 @@ use detsim_record::{MemberIndex, PerMember};
 use detsim_servers::{Flags, add_defaults};
 use detsim_world::{Launch, WorldError};
 
+use crate::io_error;
 use crate::{NAME, ProcessWorld};
 
 const LOG_OUTPUTS: &str = "log-outputs";
@@ -91,10 +92,10 @@ pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
 pub fn create_log_directories(flags: &Flags) -> Result<(), WorldError> {
     let outputs = flags.iter().filter(|(name, _)| name == LOG_OUTPUTS);
     let files = outputs.flat_map(|(_, value)| value.split(',')).map(Path::new);
-    files.filter(|file| file.is_absolute()).filter_map(Path::parent).try_for_each(|directory| {
-        std::fs::create_dir_all(directory)
-            .map_err(|error| WorldError::Harness(format!("{}: {error}", directory.display())))
-    })
+    files
+        .filter(|file| file.is_absolute())
+        .filter_map(Path::parent)
+        .try_for_each(|directory| std::fs::create_dir_all(directory).map_err(io_error(directory)))
 }
 
 impl ProcessWorld {

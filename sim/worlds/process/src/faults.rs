@@ -12,6 +12,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{Faults, World, WorldError};
 
 use crate::host::Host;
+use crate::io_error;
 use crate::{ProcessWorld, damage};
 
 impl Faults for ProcessWorld {
@@ -29,18 +30,18 @@ impl Faults for ProcessWorld {
             Fault::Network(fault) => self.network(&fault),
             Fault::Disk(member, fault) => self.disk(member, &fault),
             Fault::UsualDisk(member, model) => {
-                self.members[member].host.hardware.describe_disk(&model).map_err(of_hardware)
+                self.members[member].host.hardware.describe_disk(&model).map_err(disk_limit_error)
             }
             Fault::Cores(member, cores) => {
                 self.members[member].cores = 0;
                 let taken = self.members.iter().map(|it| it.cores).sum();
                 self.members[member].cores = cores as usize;
                 let hardware = &mut self.members[member].host.hardware;
-                let what = |error| format!("give a host cores of its own: {error}");
+
                 let taken = hardware.take_cores(cores as usize, taken);
                 taken.map_err(|error| WorldError::Unsupported {
                     world: crate::NAME,
-                    what: what(error),
+                    what: format!("give a host cores of its own: {error}"),
                 })
             }
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
@@ -70,7 +71,7 @@ impl Faults for ProcessWorld {
     }
 }
 
-fn of_hardware(error: std::io::Error) -> WorldError {
+pub fn disk_limit_error(error: std::io::Error) -> WorldError {
     WorldError::Harness(format!("cannot limit a disk: {error}"))
 }
 
@@ -124,7 +125,7 @@ impl ProcessWorld {
             | DiskFault::Iops(_)
             | DiskFault::Recover => {
                 let host = &mut self.members[member].host;
-                host.hardware.disk_fault(fault).map_err(of_hardware)?;
+                host.hardware.disk_fault(fault).map_err(disk_limit_error)?;
                 return if *fault == DiskFault::Recover { host.restore_capacity() } else { Ok(()) };
             }
             DiskFault::Full => {
@@ -141,8 +142,7 @@ impl ProcessWorld {
             DiskFault::RollBack => self.members[member].host.roll_back().map(|()| true),
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
-        let harness = |error| WorldError::Harness(format!("{}: {error}", log.display()));
-        if damaged.map_err(harness)? {
+        if damaged.map_err(io_error(log))? {
             self.members[member].effects.add(FaultEffect::Damage);
         }
         Ok(())

@@ -13,6 +13,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Instant;
 
+use crate::io_error;
 use detsim_servers::log;
 use detsim_world::{Exit, Program, WorldError};
 use rustix::process::{
@@ -62,28 +63,22 @@ impl Host {
         directory: PathBuf,
         small_disk: Option<SmallDisk>,
     ) -> Result<Host, WorldError> {
-        std::fs::create_dir_all(&directory).map_err(|error| harness(&directory, &error))?;
+        std::fs::create_dir_all(&directory).map_err(io_error(&directory))?;
         if let Some(disk) = &small_disk {
             let link = directory.join("disk");
-            symlink(disk.path(), &link).map_err(|error| harness(&link, &error))?;
+            symlink(disk.path(), &link).map_err(io_error(&link))?;
         }
-        let child = None;
-        let is_paused = false;
-        let is_stopping = false;
-        let incarnations = Vec::new();
-        let former_disks = 0;
-        let exit = None;
         Ok(Host {
             directory,
             small_disk,
             hardware: Hardware::default(),
-            child,
+            child: None,
             has_group: false,
-            is_paused,
-            is_stopping,
-            incarnations,
-            former_disks,
-            exit,
+            is_paused: false,
+            is_stopping: false,
+            incarnations: Vec::new(),
+            former_disks: 0,
+            exit: None,
         })
     }
 
@@ -100,13 +95,13 @@ impl Host {
         if is_running {
             self.resume()?;
         }
-        filled.map(|()| true).map_err(|error| harness(&path, &error))
+        filled.map(|()| true).map_err(io_error(&path))
     }
 
     /// Undoes `fill_disk`.
     pub(crate) fn restore_capacity(&self) -> Result<(), WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(()) };
-        disk.restore_capacity().map_err(|error| harness(&disk.path(), &error))
+        disk.restore_capacity().map_err(io_error(&disk.path()))
     }
 
     /// Copies the member's own file system to the machine's disk, so that its files persist.
@@ -204,7 +199,7 @@ impl Host {
 
     /// Removes everything on the member's disk.
     pub(crate) fn wipe(&mut self) -> Result<(), WorldError> {
-        self.set_disk_aside("wipe").map_err(|error| harness(&self.directory, &error))
+        self.set_disk_aside("wipe").map_err(io_error(&self.directory))
     }
 
     /// Opens the log for a process that starts at this time.
@@ -255,19 +250,18 @@ impl Host {
         command.args(&program.arguments).envs(program.environment.iter().cloned()).process_group(0);
         self.spawn(command, path)?;
         self.has_group = true;
-        self.open_log(|process| process.log_start)
-            .map_err(|error| harness(&self.log_path(), &error))
+        self.open_log(|process| process.log_start).map_err(io_error(&self.log_path()))
     }
 
     fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
         assert!(self.child.is_none(), "the world asks for one process at a time");
         let disk = self.directory.join("disk");
-        std::fs::create_dir_all(&disk).map_err(|error| harness(&disk, &error))?;
+        std::fs::create_dir_all(&disk).map_err(io_error(&disk))?;
         let log = self.log_path();
-        let file = self.begin_incarnation(Instant::now()).map_err(|error| harness(&log, &error))?;
-        let output = file.try_clone().map_err(|error| harness(&log, &error))?;
+        let file = self.begin_incarnation(Instant::now()).map_err(io_error(&log))?;
+        let output = file.try_clone().map_err(io_error(&log))?;
         command.stdin(Stdio::null()).stdout(output).stderr(file);
-        let child = self.hardware.spawn(command).map_err(|error| harness(program, &error))?;
+        let child = self.hardware.spawn(command).map_err(io_error(program))?;
         self.child = Some(child);
         self.is_stopping = false;
         self.is_paused = false;
@@ -413,10 +407,6 @@ fn through_setpriv(program: &Path) -> Command {
     // harness can finish its current work.
     command.process_group(0);
     command
-}
-
-fn harness(path: &Path, error: &std::io::Error) -> WorldError {
-    WorldError::Harness(format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]

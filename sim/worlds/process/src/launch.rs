@@ -29,15 +29,16 @@ impl ProcessWorld {
         add_defaults(&mut flags, place.flags().into_iter().chain(tls));
         confine::move_paths(&mut flags, |path| self.place(member, path));
         if self.relays.is_some() {
-            let relay = self.addresses.peer(member);
-            let behind = self.addresses.behind_relay(member);
-            for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-peer-urls") {
-                *value = value.replace(&relay, &behind);
-            }
-            let relay = self.addresses.client(member);
-            let behind = self.addresses.behind_client_relay(member);
-            for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-client-urls") {
-                *value = value.replace(&relay, &behind);
+            let addresses = &self.addresses;
+            for (name, value) in &mut flags {
+                *value = match name.as_str() {
+                    "listen-peer-urls" => {
+                        value.replace(&addresses.peer(member), &addresses.behind_relay(member))
+                    }
+                    "listen-client-urls" => value
+                        .replace(&addresses.client(member), &addresses.behind_client_relay(member)),
+                    _ => continue,
+                };
             }
         }
         Ok(flags)

@@ -154,6 +154,19 @@ const fn direct(member: MemberIndex) -> usize {
     2 * member.0 + 1
 }
 
+/// Converts an I/O error into an error of the run that names the file or program.
+fn io_error(path: &Path) -> impl Fn(std::io::Error) -> WorldError {
+    move |error| WorldError::Harness(format!("{}: {error}", path.display()))
+}
+
+/// Clients whose calls share connections of HTTP/2, which batches window updates itself.
+fn new_clients() -> client::Clients {
+    client::Clients::new(client::Settings {
+        calls_per_connection: usize::MAX,
+        window_update_bytes: 1,
+    })
+}
+
 fn failed(error: ServerError) -> WorldError {
     error.in_world(NAME)
 }
@@ -222,8 +235,7 @@ impl ProcessWorld {
         let addresses = if audience.is_some() { Addresses::first() } else { Addresses::find() }?;
         let began = Instant::now();
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let settings =
-            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+
         let polling = |error| WorldError::Harness(format!("polling: {error}"));
         let sockets = ClientHost::new(began).map_err(polling)?;
         let (relays, connections) = if capabilities.has(Capability::Apps) {
@@ -246,7 +258,7 @@ impl ProcessWorld {
             began_unix_ns: since_epoch.as_nanos() as i64,
             names: Vec::new(),
             members: Vec::new(),
-            clients: client::Clients::new(settings),
+            clients: new_clients(),
             sockets,
             last_probe: OpId(u32::MAX),
             reaped: began,
@@ -266,8 +278,7 @@ impl ProcessWorld {
             |(name, content): &(&str, String)| std::fs::write(directory.join(name), content);
         let written = std::fs::create_dir_all(&directory)
             .and_then(|()| tls.files().iter().try_for_each(write));
-        written
-            .map_err(|error| WorldError::Harness(format!("{}: {error}", directory.display())))?;
+        written.map_err(io_error(&directory))?;
         self.sockets.tls = Some(tls);
         self.capabilities.deny(Capability::Http, NO_HTTP);
         self.addresses.scheme = "https";
@@ -329,8 +340,7 @@ impl ProcessWorld {
             disk.map_err(|error| WorldError::Harness(format!("cannot mount a tmpfs: {error}")))?;
         let mut host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
         let hardware = Hardware::new(&self.capabilities, &std::env::temp_dir());
-        host.hardware =
-            hardware.map_err(|it| WorldError::Harness(format!("cannot limit a disk: {it}")))?;
+        host.hardware = hardware.map_err(faults::disk_limit_error)?;
         if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
             let at = self.addresses.peer(member);
             let upstream = self.addresses.behind_relay(member);
@@ -416,14 +426,6 @@ impl World for ProcessWorld {
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {
         self.capabilities.has(Capability::Backups).then_some(self)
-    }
-
-    fn simulation(&self) -> Option<&dyn Simulation> {
-        None
-    }
-
-    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
-        None
     }
 }
 

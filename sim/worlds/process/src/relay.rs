@@ -186,31 +186,29 @@ impl Relays {
 
     /// Breaks the connections between two ends, whoever opened them.
     pub fn reset(&self, link: Link) {
-        let mut state = self.shared.lock();
-        let mut broken = 0;
-        for connection in state.connections.values().filter(|it| it.is_between(link)) {
-            close(&connection.downstream);
-            close(&connection.upstream);
-            broken += 1;
-        }
-        broken += state.break_waiting(link, None);
-        state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
+        self.break_connections(link, None);
     }
 
     /// Breaks the connections between two ends without notifying the first, which notices when it
     /// next sends.
     pub fn half_open(&self, link: Link) {
+        self.break_connections(link, Some(link.0));
+    }
+
+    /// Closes the connections between two ends, except for the socket of the `unnotified` end.
+    fn break_connections(&self, link: Link, unnotified: Option<End>) {
         let mut state = self.shared.lock();
-        let mut broken = 0;
+        let mut broken = state.break_waiting(link, unnotified);
         for connection in state.connections.values_mut().filter(|it| it.is_between(link)) {
-            connection.unnotified = Some(link.0);
-            close(match connection.opener == Some(link.0) {
-                true => &connection.upstream,
-                false => &connection.downstream,
-            });
+            connection.unnotified = unnotified.or(connection.unnotified);
+            if unnotified != connection.opener {
+                close(&connection.downstream);
+            }
+            if unnotified != Some(connection.opened) {
+                close(&connection.upstream);
+            }
             broken += 1;
         }
-        broken += state.break_waiting(link, Some(link.0));
         state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
     }
 

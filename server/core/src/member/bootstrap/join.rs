@@ -50,8 +50,7 @@ pub(super) struct Matching {
 impl Matching {
     pub(super) fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
         let at = (0, 0);
-        let last_error = String::new();
-        Matching { existing, listed, at, comparison: None, until, last_error }
+        Matching { existing, listed, at, comparison: None, until, last_error: String::new() }
     }
 
     /// Compares until all members match, one has no match, or a host name has to be waited for.

@@ -133,9 +133,7 @@ impl Bootstrap {
             },
             discovers: config.discovers(),
         };
-        let phase = Phase::Over;
-        let in_flight = None;
-        let mut bootstrap = Bootstrap { settings, phase, in_flight, calls: 0 };
+        let mut bootstrap = Bootstrap { settings, phase: Phase::Over, in_flight: None, calls: 0 };
         let mut out = Vec::new();
         match metadata {
             Some(metadata) => restarted(config, metadata, &mut out),

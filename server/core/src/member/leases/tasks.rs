@@ -206,12 +206,21 @@ impl LeaseTasks {
         facts: &Facts,
     ) -> u64 {
         let id = self.next;
-        let stage = LeaseStage::Start;
         self.next += 1;
         let until = facts.now.after(facts.request_timeout);
         let header = facts.header();
-        self.tasks
-            .insert(id, Task { requester, question, lease, until, stage, header, led: false });
+        self.tasks.insert(
+            id,
+            Task {
+                requester,
+                question,
+                lease,
+                until,
+                stage: LeaseStage::Start,
+                header,
+                led: false,
+            },
+        );
         id
     }
 

@@ -44,9 +44,12 @@ impl Facts {
 }
 
 pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb::ResponseHeader {
-    let cluster_id = identity.cluster.0;
-    let member_id = identity.member.0;
-    pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
+    pb::ResponseHeader {
+        cluster_id: identity.cluster.0,
+        member_id: identity.member.0,
+        revision,
+        raft_term,
+    }
 }
 
 /// Turns an entry's result into a response. Its header is `own`, with the result's revision.

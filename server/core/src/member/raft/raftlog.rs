@@ -49,8 +49,14 @@ impl RaftLog {
             assert_eq!(entry.index, index, "the log follows {base_index} and has no gaps");
         }
         let entries = entries.into();
-        let exchange = RefCell::default();
-        RaftLog { hard_state, conf_state, base_index, base_term, entries, exchange }
+        RaftLog {
+            hard_state,
+            conf_state,
+            base_index,
+            base_term,
+            entries,
+            exchange: RefCell::default(),
+        }
     }
 
     pub fn hard_state(&self) -> &HardState {

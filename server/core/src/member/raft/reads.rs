@@ -70,15 +70,13 @@ pub(in crate::member) enum ReadAction<W> {
 
 impl<W> Reads<W> {
     pub fn new(request_timeout: Duration, linger: Option<Linger>, defect: Planted) -> Reads<W> {
-        let leased_until = Stash::default();
-        let waiting = Batch::new();
         Reads {
             request_timeout,
             next: 0,
-            waiting,
+            waiting: Batch::new(),
             round: None,
             linger,
-            leased_until,
+            leased_until: Stash::default(),
             defect,
             slow: 0,
             failed: 0,

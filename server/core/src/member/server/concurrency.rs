@@ -171,8 +171,11 @@ impl Server {
                 self.check_predecessor(client, now, out);
             }
             (ContenderStep::Unlock(_), Response::DeleteRange(deleted)) => {
-                let header = deleted.header;
-                self.reply(client, Ok(Response::Unlock(v3lockpb::UnlockResponse { header })), out);
+                self.reply(
+                    client,
+                    Ok(Response::Unlock(v3lockpb::UnlockResponse { header: deleted.header })),
+                    out,
+                );
             }
             (ContenderStep::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
                 let response = v3electionpb::ProclaimResponse { header: txn.header };

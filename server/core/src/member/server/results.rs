@@ -1,6 +1,7 @@
 //! Routes the results of read indexes and of jobs to their waiters, and answers clients.
 
 use super::Server;
+
 use crate::api::{ApiError, CallError, Response};
 use crate::config::CompatVersion;
 use crate::id::RequestId;
@@ -10,7 +11,7 @@ use crate::member::cluster::downgrade;
 use crate::member::cluster::reconfigure::member_list;
 use crate::member::io::{Output, Outputs, PeerAnswer};
 use crate::member::part::calls::peer_refusal;
-use crate::member::part::waiters::{ReadWaiter, Search, WorkWaiter};
+use crate::member::part::waiters::{ProposalWaiter, ReadWaiter, Search, WorkWaiter};
 use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::planted::Defect;
@@ -159,10 +160,7 @@ impl Server {
                 out.push(peer_refusal(call, 500, &format!("failed linearized read: {error}")))
             }
             ReadWaiter::Downgrade(pending) => {
-                let facts = &self.facts(now);
-                let membership = &self.state.membership;
-                let actions = downgrade::failed(&pending, error, facts, membership, out);
-                self.perform_all(actions, now, out);
+                self.fail(ProposalWaiter::Downgrade(pending), error, now, out)
             }
             ReadWaiter::LeaseTask(task) => self.leases.unconfirmed(task),
             // The next scan retries.

@@ -95,9 +95,13 @@ struct Turn {
 
 impl Turn {
     fn new(seed: u64) -> Turn {
-        let readers = Vec::new();
-        let held = Vec::new();
-        Turn { matcher: Matcher::new(seed), readers, held, changes: 0, units: 0 }
+        Turn {
+            matcher: Matcher::new(seed),
+            readers: Vec::new(),
+            held: Vec::new(),
+            changes: 0,
+            units: 0,
+        }
     }
 
     fn held(&mut self, stream: StreamId) -> &mut u64 {
@@ -363,9 +367,14 @@ impl WatchHub {
             if blocked.is_none() {
                 turn.matcher.insert(&watcher.range, turn.readers.len());
             }
-            let stream = watcher.stream;
-            let reader =
-                Reader { slot, stream, events: Vec::new(), revisions: 0, last: 0, blocked };
+            let reader = Reader {
+                slot,
+                stream: watcher.stream,
+                events: Vec::new(),
+                revisions: 0,
+                last: 0,
+                blocked,
+            };
             turn.readers.push(reader);
         }
     }

@@ -76,8 +76,16 @@ impl Chunk {
 impl Log {
     pub fn new() -> Log {
         let (chunks, total, removed, closed, archived, has_archived_current) = Default::default();
-        let sizes = Archiving::DEFAULT;
-        Log { sizes, era: None, chunks, total, removed, closed, archived, has_archived_current }
+        Log {
+            sizes: Archiving::DEFAULT,
+            era: None,
+            chunks,
+            total,
+            removed,
+            closed,
+            archived,
+            has_archived_current,
+        }
     }
 
     /// Makes it archive into the database that has these places.

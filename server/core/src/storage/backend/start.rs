@@ -83,8 +83,7 @@ fn begin(
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
     let mut image = read(&database)?;
     if mark.index > 0 {
-        let index = mark.index;
-        let start = Recovery { disk, engine, layout: &layout, existed, index };
+        let start = Recovery { disk, engine, layout: &layout, existed, index: mark.index };
         (database, image) = start.recover(database, image, lines)?;
     } else if has_log {
         let text = "No snapshot found. Recovering WAL from scratch!";

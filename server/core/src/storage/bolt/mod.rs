@@ -224,17 +224,15 @@ impl Bolt {
         let free = unreached(&reached, meta.high_water);
         let file_bytes = pager.file_bytes()?;
         let map_bytes = map_size(options.map_bytes.max(file_bytes));
-        let readers = BTreeMap::new();
-        let has_failed = false;
         let shared = Shared {
             pager,
             meta,
             checksums,
             free,
-            readers,
+            readers: BTreeMap::new(),
             file_bytes,
             map_bytes,
-            has_failed,
+            has_failed: false,
             opened,
         };
         Ok(Bolt { shared: Rc::new(RefCell::new(shared)), options })

@@ -425,9 +425,7 @@ struct Slot {
 
 impl Cache {
     fn new(limit: usize) -> Cache {
-        let pages = BTreeMap::new();
-        let round = VecDeque::new();
-        Cache { limit, held: 0, pages, round, spare: Vec::new() }
+        Cache { limit, held: 0, pages: BTreeMap::new(), round: VecDeque::new(), spare: Vec::new() }
     }
 
     fn get(&mut self, id: u64) -> Option<Page> {

@@ -75,8 +75,15 @@ impl<'a> Walk<'a> {
         let high_water = meta.high_water;
         let reached = PageSet::new(high_water);
         let root = meta.root;
-        let checksums = Checksums::default();
-        let mut walk = Walk { pager, high_water, reached, checksums, report, leaves, root };
+        let mut walk = Walk {
+            pager,
+            high_water,
+            reached,
+            checksums: Checksums::default(),
+            report,
+            leaves,
+            root,
+        };
         walk.reached.insert(0);
         walk.reached.insert(1);
         if meta.freelist != NO_FREELIST {

@@ -121,8 +121,7 @@ impl<'a> Transaction<'a> {
         }
         let tree = Link::TreeNode(Box::new(TreeNode::empty_leaf()));
         let name = Bytes::copy_from_slice(bucket);
-        let fill_percent = FILL_PERCENT;
-        self.add(Open { name, tree, sequence: 0, fill_percent, is_changed: true });
+        self.add(Open { name, tree, sequence: 0, fill_percent: FILL_PERCENT, is_changed: true });
         Ok(())
     }
 
@@ -150,9 +149,13 @@ impl<'a> Transaction<'a> {
             Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
-        let sequence = value.sequence;
-        let fill_percent = FILL_PERCENT;
-        Ok(self.add(Open { name: row.key, tree, sequence, fill_percent, is_changed: false }))
+        Ok(self.add(Open {
+            name: row.key,
+            tree,
+            sequence: value.sequence,
+            fill_percent: FILL_PERCENT,
+            is_changed: false,
+        }))
     }
 
     /// Rebalances and spills all changes to pages.

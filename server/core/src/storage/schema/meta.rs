@@ -171,8 +171,10 @@ impl DatabaseImage {
     fn meta_revision(&self, key: &'static str) -> Result<Option<i64>, SchemaError> {
         let Some(value) = self.get(META, key) else { return Ok(None) };
         if value.len() != Revision::BUCKET_KEY_LEN {
-            let expected = Revision::BUCKET_KEY_LEN;
-            return Err(wrong(key, Problem::Length { expected, found: value.len() }));
+            return Err(wrong(
+                key,
+                Problem::Length { expected: Revision::BUCKET_KEY_LEN, found: value.len() },
+            ));
         }
         let (revision, _) =
             Revision::from_bucket_key(value).ok_or_else(|| wrong(key, Problem::Revision))?;

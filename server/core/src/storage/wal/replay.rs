@@ -67,8 +67,7 @@ pub(super) fn replay(
     };
     let last_index = replay.last_index.max(snapshot.index);
     let end = End { offset: reader.offset(), chain: reader.chain(), last_index };
-    let entries = replay.entries;
-    Ok((LogImage { metadata, hard_state: replay.state, snapshot, entries }, end))
+    Ok((LogImage { metadata, hard_state: replay.state, snapshot, entries: replay.entries }, end))
 }
 
 /// A decoded log record. CRC records are omitted.

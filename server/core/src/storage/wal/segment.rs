@@ -79,8 +79,7 @@ impl Tail {
     /// Appends to `file` at `offset`. The rest of the file must be zeros.
     pub(super) fn new(file: Box<dyn File>, path: String, offset: u64, chain: u32) -> Tail {
         assert!(offset.is_multiple_of(HEADER), "no frame straddles two sectors");
-        let buffer = Vec::new();
-        Tail { file, path, written: offset, buffer, encoder: Encoder::new(chain) }
+        Tail { file, path, written: offset, buffer: Vec::new(), encoder: Encoder::new(chain) }
     }
 
     /// Creates and preallocates a file that continues the chain.

@@ -92,26 +92,14 @@ impl PeerCounts {
     }
 }
 
-/// All codes with Go's names, in the order of their numbers.
-const CODES: [(Code, &str); 17] = [
-    (Code::Ok, "OK"),
-    (Code::Cancelled, "Canceled"),
-    (Code::Unknown, "Unknown"),
-    (Code::InvalidArgument, "InvalidArgument"),
-    (Code::DeadlineExceeded, "DeadlineExceeded"),
-    (Code::NotFound, "NotFound"),
-    (Code::AlreadyExists, "AlreadyExists"),
-    (Code::PermissionDenied, "PermissionDenied"),
-    (Code::ResourceExhausted, "ResourceExhausted"),
-    (Code::FailedPrecondition, "FailedPrecondition"),
-    (Code::Aborted, "Aborted"),
-    (Code::OutOfRange, "OutOfRange"),
-    (Code::Unimplemented, "Unimplemented"),
-    (Code::Internal, "Internal"),
-    (Code::Unavailable, "Unavailable"),
-    (Code::DataLoss, "DataLoss"),
-    (Code::Unauthenticated, "Unauthenticated"),
-];
+/// The name of a status code in Go, which spells two of them differently.
+fn go_name(code: Code) -> String {
+    match code {
+        Code::Ok => "OK".to_owned(),
+        Code::Cancelled => "Canceled".to_owned(),
+        other => format!("{other:?}"),
+    }
+}
 
 impl Metrics {
     /// Initializes series to zero, or a rate would miss the first call. As in etcd, the lock and
@@ -127,7 +115,7 @@ impl Metrics {
         for path in method_paths(config.compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
             metrics.messages.of(path);
-            for (code, _) in CODES {
+            for code in Code::ALL {
                 metrics.calls.insert((path, code), 0);
             }
             metrics.handling.insert(path, Histogram::of_calls());
@@ -395,8 +383,8 @@ impl Metrics {
         let name = "grpc_server_handled_total";
         page.family(name, "counter", "Calls ended, by method and status.");
         for ((path, code), count) in &self.calls {
-            let labels =
-                [&[("grpc_code", CODES[*code as usize].1)], &method_labels(path)[..]].concat();
+            let code = go_name(*code);
+            let labels = [&[("grpc_code", &*code)], &method_labels(path)[..]].concat();
             page.line(name, &labels, count);
         }
     }
@@ -431,21 +419,17 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
 }
 
 fn traffic(page: &mut Page, peers: &LiteMap<MemberId, Traffic>) {
-    let sent = "etcd_network_peer_sent_bytes_total";
-    let received = "etcd_network_peer_received_bytes_total";
-    page.family(sent, "counter", "Bytes to a peer.");
-    for (peer, traffic) in peers {
-        page.line(sent, &[("To", &peer.to_string())], traffic.sent_bytes);
-    }
-    let failures = "etcd_network_peer_sent_failures_total";
-    page.family(failures, "counter", "Messages to a peer that were lost, and broken connections.");
-    for (peer, traffic) in peers {
-        page.line(failures, &[("To", &peer.to_string())], traffic.sent_failures);
-    }
-    page.family(received, "counter", "Bytes from a peer.");
-    for (peer, traffic) in peers {
-        page.line(received, &[("From", &peer.to_string())], traffic.received_bytes);
-    }
+    let mut family = |name, help, label, count: fn(&Traffic) -> u64| {
+        page.family(name, "counter", help);
+        for (peer, traffic) in peers {
+            page.line(name, &[(label, &peer.to_string())], count(traffic));
+        }
+    };
+    family("etcd_network_peer_sent_bytes_total", "Bytes to a peer.", "To", |it| it.sent_bytes);
+    let help = "Messages to a peer that were lost, and broken connections.";
+    family("etcd_network_peer_sent_failures_total", help, "To", |it| it.sent_failures);
+    let help = "Bytes from a peer.";
+    family("etcd_network_peer_received_bytes_total", help, "From", |it| it.received_bytes);
 }
 
 fn method_labels(path: &str) -> [(&'static str, &str); 3] {

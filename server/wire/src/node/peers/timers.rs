@@ -37,10 +37,7 @@ impl PeerConnections {
             return;
         }
         self.probe(context);
-        let is_due = |(at, ..): &(Monotonic, Attempt, String)| *at <= now;
-        let (due, delayed): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.delayed).into_iter().partition(is_due);
-        self.delayed = delayed;
+        let due = Vec::from_iter(self.delayed.extract_if(.., |(at, ..)| *at <= now));
         for (_, attempt, url) in due {
             if self.peers.is_dialing(&attempt) {
                 self.dial(context, attempt, &url);

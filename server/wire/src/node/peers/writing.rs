@@ -50,9 +50,7 @@ impl Unsent {
     /// Whether another message fits, given `waiting` bytes in the output buffer.
     pub fn has_capacity(&mut self, waiting: usize) -> bool {
         let gone = self.written - waiting as u64;
-        while self.ends.front().is_some_and(|end| *end <= gone) {
-            self.ends.pop_front();
-        }
+        while self.ends.pop_front_if(|end| *end <= gone).is_some() {}
         self.ends.len() < UNSENT_MAX
     }
 

@@ -66,10 +66,7 @@ impl Sockets {
         };
         let id = kernel.connect(host, address, number);
         kernel.set_timeouts(id, Timeouts::probing(PEER_KEEP_ALIVE));
-        self.open.insert(
-            number,
-            Socket { id, input: BytesMut::new(), is_starved: false, is_ended: false },
-        );
+        self.add(kernel, number, id, BytesMut::new());
     }
 
     /// Closes a connection if it is still open.

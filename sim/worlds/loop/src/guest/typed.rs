@@ -81,8 +81,12 @@ impl TypedClients {
             ClientFrame::Begin(name, Shape::Stream(kind, message), options, _) => {
                 self.calls.insert(name, OpenCall { socket, is_stream: true });
                 let id = stream(name);
-                let window_bytes = world.options.client_window_bytes;
-                node.submit(Input::StreamOpen { id, kind, options, window_bytes });
+                node.submit(Input::StreamOpen {
+                    id,
+                    kind,
+                    options,
+                    window_bytes: world.options.client_window_bytes,
+                });
                 node.submit(Input::StreamMessage { id, message });
             }
             ClientFrame::Message(name, message) if self.calls.contains_key(&name) => {

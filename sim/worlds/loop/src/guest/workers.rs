@@ -238,8 +238,7 @@ impl Workers {
             && let Some(name) = self.transitions.note(lane, name)
         {
             let at = world.now();
-            let member = self.index;
-            world.observer.transition(DiskTransition { at, member, name });
+            world.observer.transition(DiskTransition { at, member: self.index, name });
         }
     }
 

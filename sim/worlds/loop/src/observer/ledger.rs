@@ -59,7 +59,7 @@ impl Ledger {
         std::mem::take(&mut self.facts)
     }
 
-    fn record(&mut self, seen: Seen, event: RaftEvent) {
+    pub fn record(&mut self, seen: Seen, event: RaftEvent) {
         self.facts.push(RaftFact {
             at: seen.at,
             cluster: seen.identity.1.0,
@@ -110,8 +110,13 @@ impl Ledger {
             if watched.is_damaged {
                 damage.clear();
             }
-            let promised = watched.vouched;
-            watched.found.push(RaftEvent::Found { snapshot, last, consistent, promised, damage });
+            watched.found.push(RaftEvent::Found {
+                snapshot,
+                last,
+                consistent,
+                promised: watched.vouched,
+                damage,
+            });
         } else {
             watched.missed = Some(Box::new(old));
         }
@@ -177,26 +182,6 @@ impl Ledger {
         let is_past = term < log.staged_term();
         let durable = (!is_past).then(|| log.durable());
         self.record(seen, RaftEvent::Acknowledged { to: to.0, term, index, durable });
-    }
-
-    /// A configuration took effect.
-    pub fn configured(
-        &mut self,
-        seen: Seen,
-        index: u64,
-        voters: &[MemberId],
-        learners: &[MemberId],
-    ) {
-        let [voters, learners] =
-            [voters, learners].map(|members| members.iter().map(|member| member.0).collect());
-        self.record(seen, RaftEvent::Configured { index, voters, learners });
-    }
-
-    /// A configuration was found in a database.
-    pub fn loaded(&mut self, seen: Seen, index: u64, voters: &[MemberId], learners: &[MemberId]) {
-        let [voters, learners] =
-            [voters, learners].map(|members| members.iter().map(|member| member.0).collect());
-        self.record(seen, RaftEvent::Loaded { index, voters, learners });
     }
 
     /// A member asks for a read index.

@@ -251,9 +251,11 @@ impl WatchedLog {
         if chunk.last != 0 {
             let last = self.staged.last;
             if chunk.first <= last {
-                let first = chunk.first;
-                let term = chunk.term;
-                self.unreported.push(Written::Replaced { first, last, term });
+                self.unreported.push(Written::Replaced {
+                    first: chunk.first,
+                    last,
+                    term: chunk.term,
+                });
             }
             self.staged.truncate(chunk.first);
             let runs = self.staged.runs.len();
@@ -264,8 +266,12 @@ impl WatchedLog {
                 let index = self.staged.changes[at];
                 let before = if at == 0 { 0 } else { self.staged.changes[at - 1] };
                 let term = self.staged.term(index);
-                let applied = self.applied;
-                self.unreported.push(Written::Change { index, term, before, applied });
+                self.unreported.push(Written::Change {
+                    index,
+                    term,
+                    before,
+                    applied: self.applied,
+                });
             }
         }
         self.pending.push_back(chunk);
@@ -281,8 +287,7 @@ impl WatchedLog {
 
     /// Marks all writes up to `number` as durable.
     pub fn durable_up_to(&mut self, number: LogNumber) {
-        while self.pending.front().is_some_and(|chunk| chunk.number <= number.0) {
-            let chunk = self.pending.pop_front().expect("checked above");
+        while let Some(chunk) = self.pending.pop_front_if(|chunk| chunk.number <= number.0) {
             self.durable.append(&chunk);
             self.durable_vote = chunk.vote.unwrap_or(self.durable_vote);
         }

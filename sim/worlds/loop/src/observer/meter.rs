@@ -36,12 +36,8 @@ pub struct Meter {
     inputs: u64,
     /// The write request being handled, and the apply lag when it arrived.
     write: Option<(RequestId, u64)>,
-    /// The highest apply lag at which a client write was accepted.
-    taken_behind: u64,
-    /// Responses sent while the window was exhausted.
-    without_room: u64,
-    /// Raft messages sent.
-    sent: u64,
+    /// The counters. `reading` fills in the numbers of open streams, watchers and requests.
+    counts: Reading,
     /// When the process was measured last.
     measured_at: Option<Time>,
 }
@@ -109,7 +105,7 @@ impl Meter {
             Output::Broadcast(all) => {
                 all.recipients.iter().for_each(|to| _ = self.charge(to.stream, to.bytes));
             }
-            Output::Send { .. } => self.sent += 1,
+            Output::Send { .. } => self.counts.sent += 1,
             Output::StreamEnd { id, .. } => self.close(*id),
             _ => {}
         }
@@ -124,7 +120,7 @@ impl Meter {
     fn charge(&mut self, id: StreamId, bytes: u64) -> Option<&mut Flow> {
         let flow = self.streams.get_mut(&id)?;
         // One step's responses for several watchers are sent together, so they may overshoot.
-        self.without_room += u64::from(flow.capacity <= 0 && flow.filled_by != self.inputs);
+        self.counts.without_room += u64::from(flow.capacity <= 0 && flow.filled_by != self.inputs);
         if flow.capacity > 0 {
             flow.filled_by = self.inputs;
         }
@@ -147,7 +143,7 @@ impl Meter {
     /// A request was proposed.
     pub fn proposed(&mut self, request: RequestId) {
         if let Some((_, behind)) = self.write.filter(|(id, _)| *id == request) {
-            self.taken_behind = self.taken_behind.max(behind);
+            self.counts.taken_behind = self.counts.taken_behind.max(behind);
         }
     }
 
@@ -166,9 +162,7 @@ impl Meter {
             streams: (self.streams.len() + self.others.len()) as u64,
             watchers: self.streams.values().map(|flow| flow.watchers).sum(),
             requests: self.requests.len() as u64,
-            taken_behind: self.taken_behind,
-            without_room: self.without_room,
-            sent: self.sent,
+            ..self.counts
         }
     }
 }

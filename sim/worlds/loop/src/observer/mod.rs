@@ -23,6 +23,7 @@ use detcd::proto::etcdserverpb::RangeRequest;
 use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detsim_client::convert::{self, decode_conf_change, decode_normal};
+use detsim_record::internal::RaftEvent;
 use detsim_record::{
     Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
     MemberIndex, MembershipChange, OpId, PerMember, RaftRole, RaftState, Ready, Repair, Sample,
@@ -107,6 +108,7 @@ impl Observer {
 
     /// Records any other note from a member.
     pub fn note(&mut self, seen: Seen, note: &Note, member: &Member) {
+        let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
         match note {
             Note::Applied { entry, revision, digest } => {
                 self.applied(seen, (entry.index, entry.term), (*revision, *digest));
@@ -114,13 +116,23 @@ impl Observer {
                 self.commit_entry(seen, entry);
             }
             Note::Loaded { index, term, revision, digest, voters, learners } => {
-                self.ledger.loaded(seen, *index, voters, learners);
+                let loaded = RaftEvent::Loaded {
+                    index: *index,
+                    voters: ids(voters),
+                    learners: ids(learners),
+                };
+                self.ledger.record(seen, loaded);
                 self.founded(seen, (*index, *term), voters);
                 self.applied(seen, (*index, *term), (*revision, *digest));
                 self.commit(seen, *index, member);
             }
             Note::Configured { index, voters, learners } => {
-                self.ledger.configured(seen, *index, voters, learners);
+                let configured = RaftEvent::Configured {
+                    index: *index,
+                    voters: ids(voters),
+                    learners: ids(learners),
+                };
+                self.ledger.record(seen, configured);
             }
             Note::ReadAsked { context } => self.ledger.read_requested(seen, *context),
             Note::ReadConfirmed { context, index } => {

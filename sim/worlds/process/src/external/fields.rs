@@ -45,15 +45,17 @@ pub fn of_call(call: &mut Call, visit: Visit<'_>) -> bool {
 }
 
 fn range(it: &mut Range, visit: Visit<'_>) {
-    [Key(&mut it.key), End(&mut it.range_end), Revision(&mut it.revision)]
-        .into_iter()
-        .for_each(&mut *visit);
-    [Since(&mut it.min_mod_revision), Since(&mut it.min_create_revision)]
-        .into_iter()
-        .for_each(&mut *visit);
-    [Revision(&mut it.max_mod_revision), Revision(&mut it.max_create_revision)]
-        .into_iter()
-        .for_each(visit);
+    [
+        Key(&mut it.key),
+        End(&mut it.range_end),
+        Revision(&mut it.revision),
+        Since(&mut it.min_mod_revision),
+        Since(&mut it.min_create_revision),
+        Revision(&mut it.max_mod_revision),
+        Revision(&mut it.max_create_revision),
+    ]
+    .into_iter()
+    .for_each(visit);
 }
 
 fn put(it: &mut Put, visit: Visit<'_>) {

@@ -16,6 +16,7 @@ use detsim_client::{self as client, ClientEvent};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
+use detsim_record::diagnosis::is_change;
 use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Evidence, External, History, MemberIndex, MemberName,
     OpId, Operator, Outcome, Put, Range, Release, Reply, Target, Time, Txn, TxnOp, Watch,
@@ -28,8 +29,9 @@ use detsim_world::{
 };
 
 pub use self::admission::refusal;
-use self::namespace::{Namespace, has_written, renumber};
+use self::namespace::{Namespace, renumber};
 use crate::clients::{ClientHost, Endpoint};
+use crate::new_clients;
 
 /// The world's name.
 pub const NAME: &str = "external";
@@ -128,8 +130,7 @@ impl ExternalWorld {
         sockets.tls = cluster.tls;
         let mut capabilities = Capabilities::of(CAPABILITIES);
         cluster.tls.into_iter().for_each(|_| capabilities.deny(Capability::Http, NO_HTTP));
-        let settings =
-            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+
         let (version, names, waiting, answers, logging_in, observer, leases) = Default::default();
         let mut world = ExternalWorld {
             cluster: cluster.clone(),
@@ -138,7 +139,7 @@ impl ExternalWorld {
             version,
             began,
             names,
-            clients: client::Clients::new(settings),
+            clients: new_clients(),
             sockets,
             waiting,
             last_own: OpId(u32::MAX),
@@ -150,11 +151,10 @@ impl ExternalWorld {
         };
         let revision = world.greet().map_err(WorldError::Harness)?;
         let watch = Err(Time::ZERO);
-        let revisions = BTreeSet::new();
         world.observer = checked.then_some(Observer {
             watch,
             next: revision + 1,
-            revisions,
+            revisions: BTreeSet::new(),
             is_compacted: false,
         });
         Ok(world)
@@ -387,23 +387,11 @@ impl World for ExternalWorld {
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
         let gap = (needs_watch && self.observer.is_some()).then(|| self.catch_up().err()).flatten();
         let mut own = self.observer.take().map(|it| it.revisions).unwrap_or_default();
-        let replies = history.operations.iter().filter_map(|it| it.reply());
-        own.extend(replies.filter(|it| has_written(it)).map(|it| it.header.revision));
+        let writes = history.operations.iter().filter(|it| is_change(it));
+        own.extend(writes.filter_map(|it| Some(it.reply()?.header.revision)));
         let prefix = self.namespace.prefix.clone();
         let revisions = renumber(history, &own);
         history.external = Some(External { prefix, revisions, gap, unanswered: Vec::new() });
-    }
-
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        None
-    }
-
-    fn simulation(&self) -> Option<&dyn Simulation> {
-        None
-    }
-
-    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
-        None
     }
 }
 

@@ -53,24 +53,6 @@ impl Namespace {
     }
 }
 
-/// Whether a response says that its request made a revision.
-pub fn has_written(reply: &Reply) -> bool {
-    fn of_txn(reply: &TxnReply) -> bool {
-        reply.responses.iter().any(|response| match response {
-            TxnOpReply::Range { .. } => false,
-            TxnOpReply::Put { .. } => true,
-            TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
-            TxnOpReply::Txn(nested) => of_txn(nested),
-        })
-    }
-    match &reply.body {
-        Body::Put { .. } => true,
-        Body::DeleteRange { deleted, .. } => *deleted > 0,
-        Body::Txn(reply) => of_txn(reply),
-        _ => false,
-    }
-}
-
 /// Numbers a history's revisions as an empty cluster would have. `own` are the cluster's revisions
 /// at which the run's keys changed. Their order is kept, and so is every anomaly among them.
 pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {

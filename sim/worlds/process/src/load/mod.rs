@@ -227,7 +227,7 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     let mut sockets: Vec<PollFd<'_>> =
         callers.iter().map(|it| PollFd::from_borrowed_fd(it.socket(), PollFlags::IN)).collect();
     let left = until.map_or(SILENCE, |until| until.saturating_duration_since(Instant::now()));
-    let limit = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() };
+    let limit = Timespec::try_from(left).map_err(io::Error::other)?;
     let ready = poll(&mut sockets, Some(&limit))?;
     if ready == 0 && until.is_none() {
         return Err(io::Error::other("the server does not answer"));

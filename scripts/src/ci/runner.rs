@@ -15,7 +15,6 @@ const UNAVAILABLE: i32 = 75;
 
 /// Tests by result, as `cargo test` has counted them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Tally {
     pub passed: u64,
     pub failed: u64,

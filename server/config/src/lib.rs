@@ -69,7 +69,6 @@ pub const STEP_KEYS_MAX: usize = 5_000;
 
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum ClusterState {
     #[default]
     New,
@@ -90,7 +89,6 @@ pub enum AutoCompaction {
 
 /// The settings that the member itself acts on. Listeners, TLS and log outputs belong to the shell.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub struct Config {
     pub name: String,
     pub data_dir: String,
@@ -197,11 +195,6 @@ impl Config {
     /// The quota in bytes as etcd reports it, which is negative if there is none.
     pub fn quota_or_default(&self) -> i64 {
         if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes }
-    }
-
-    /// The enabled planted defects, in builds that support them.
-    pub fn defect(&self) -> Planted {
-        self.planted
     }
 }
 

@@ -2,7 +2,7 @@
 //! the harness, which must find each of them.
 //!
 //! The names always exist so that scenarios and settings can refer to them; a defect can be
-//! switched on only in a build with the `planted` feature (`Config::defect`).
+//! switched on only in a build with the `planted` feature (`Config::planted`).
 
 use std::fmt;
 use std::str::FromStr;

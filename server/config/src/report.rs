@@ -6,7 +6,6 @@ use std::panic::Location;
 
 /// Severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Level {
     Debug,
     Info,
@@ -65,10 +64,34 @@ impl LogLine {
         LogLine { level, message: message.into(), fields: Vec::new(), caller }
     }
 
+    /// A line of the level `Info`, without fields.
+    #[track_caller]
+    pub fn info(message: impl Into<String>) -> LogLine {
+        LogLine::new(Level::Info, message)
+    }
+
+    /// A line of the level `Warn`, without fields.
+    #[track_caller]
+    pub fn warn(message: impl Into<String>) -> LogLine {
+        LogLine::new(Level::Warn, message)
+    }
+
+    /// A line of the level `Error`, without fields.
+    #[track_caller]
+    pub fn error(message: impl Into<String>) -> LogLine {
+        LogLine::new(Level::Error, message)
+    }
+
+    /// A line of the level `Fatal`, without fields.
+    #[track_caller]
+    pub fn fatal(message: impl Into<String>) -> LogLine {
+        LogLine::new(Level::Fatal, message)
+    }
+
     /// Adds a field.
     #[must_use]
-    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> LogLine {
-        self.fields.push((name, value.into()));
+    pub fn with(mut self, name: &'static str, value: impl ToString) -> LogLine {
+        self.fields.push((name, value.to_string()));
         self
     }
 }

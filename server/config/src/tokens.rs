@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::value::parse_duration;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 
 /// The methods of RFC 7518 and RFC 8037 that etcd knows.
 const METHODS: [&str; 13] = [
@@ -122,7 +122,7 @@ pub fn parse(
     let kind = parts.next().unwrap_or_default();
     let mut options: Vec<(&str, &str)> = Vec::new();
     for part in parts {
-        let line = LogLine::new(Level::Error, "invalid token option").with("option", text);
+        let line = LogLine::error("invalid token option").with("option", text);
         let Some((name, value)) = part.split_once('=').filter(|(_, value)| !value.contains('='))
         else {
             lines.push(line);
@@ -136,19 +136,17 @@ pub fn parse(
     }
     match kind {
         "simple" => {
-            lines.push(LogLine::new(Level::Warn, "simple token is not cryptographically signed"));
+            lines.push(LogLine::warn("simple token is not cryptographically signed"));
             Ok(TokenKind::Simple)
         }
         "" => Ok(TokenKind::Disabled),
         "jwt" => signing(&options, read, lines).map(TokenKind::Signed).map_err(|error| {
-            lines.push(
-                LogLine::new(Level::Error, "problem loading JWT options").with("error", error),
-            );
+            lines.push(LogLine::error("problem loading JWT options").with("error", error));
             InvalidAuthOptions
         }),
         other => {
-            let line = LogLine::new(Level::Warn, "unknown token type");
-            lines.push(line.with("type", other).with("error", InvalidAuthOptions.to_string()));
+            let line = LogLine::warn("unknown token type");
+            lines.push(line.with("type", other).with("error", InvalidAuthOptions));
             Err(InvalidAuthOptions)
         }
     }
@@ -181,7 +179,7 @@ fn signing(
         .collect();
     if !unknown.is_empty() {
         let keys = format!("[{}]", unknown.join(","));
-        lines.push(LogLine::new(Level::Warn, "unknown JWT options").with("keys", keys));
+        lines.push(LogLine::warn("unknown JWT options").with("keys", keys));
     }
     Ok(SigningOptions { method: method.to_owned(), public_key, private_key, lifetime_nanos })
 }

@@ -65,7 +65,6 @@ impl ValueKind {
 
 /// A flag's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Value {
     Text(String),
     Bool(bool),

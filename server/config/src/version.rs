@@ -122,7 +122,6 @@ impl fmt::Display for Version {
 
 /// The etcd version that the member reports, and emulates where versions differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
 pub enum CompatVersion {
     V3_5,
     V3_6,

@@ -24,7 +24,7 @@ mod workers;
 use std::process::ExitCode;
 
 use detcd::config::flags::{Command, parse_arguments, warnings};
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 
 use self::net::socket;
 use self::process::Process;
@@ -59,7 +59,7 @@ fn ignore_signals() {
 
 /// Reports a flag error before the configured log exists, and returns the exit code.
 fn refuse(mut lines: Vec<LogLine>, error: String) -> ExitCode {
-    lines.push(LogLine::new(Level::Warn, "failed to verify flags").with("error", error));
+    lines.push(LogLine::warn("failed to verify flags").with("error", error));
     let mut log = Log::new(LogFormat::Json);
     lines.iter().for_each(|line| log.write(line));
     ExitCode::from(1)
@@ -116,11 +116,10 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         Ok(signer) => signer,
         Err(error) => {
             let lines = [
-                LogLine::new(Level::Warn, "failed to create token provider")
-                    .with("flag", "auth-token"),
-                LogLine::new(Level::Fatal, "discovery failed"),
+                LogLine::warn("failed to create token provider").with("flag", "auth-token"),
+                LogLine::fatal("discovery failed"),
             ];
-            lines.into_iter().for_each(|line| log.write(&line.with("error", error.to_string())));
+            lines.into_iter().for_each(|line| log.write(&line.with("error", &error)));
             return ExitCode::from(1);
         }
     };

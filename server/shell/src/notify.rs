@@ -4,16 +4,15 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 
 /// Sends the notification if `NOTIFY_SOCKET` is set. Returns the lines to log.
 pub fn ready() -> Vec<LogLine> {
     let Ok(path) = std::env::var("NOTIFY_SOCKET") else { return Vec::new() };
-    let mut lines = vec![LogLine::new(Level::Info, "notifying init daemon")];
+    let mut lines = vec![LogLine::info("notifying init daemon")];
     lines.push(match notify(&path) {
-        Ok(()) => LogLine::new(Level::Info, "successfully notified init daemon"),
-        Err(error) => LogLine::new(Level::Error, "failed to notify systemd for readiness")
-            .with("error", error.to_string()),
+        Ok(()) => LogLine::info("successfully notified init daemon"),
+        Err(error) => LogLine::error("failed to notify systemd for readiness").with("error", error),
     });
     lines
 }

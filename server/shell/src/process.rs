@@ -90,8 +90,8 @@ impl Process {
         let (poll, event_sources, sockets, seed) = match opened {
             Ok(open) => open,
             Err(error) => {
-                let line = LogLine::new(Level::Fatal, "discovery failed");
-                log.write(&line.with("error", error.to_string()));
+                let line = LogLine::fatal("discovery failed");
+                log.write(&line.with("error", error));
                 return Err(1);
             }
         };
@@ -338,7 +338,7 @@ impl Process {
                 Security::Tls => "serving client traffic securely",
                 _ => "serving client traffic insecurely; this is strongly discouraged!",
             };
-            self.log.write(&LogLine::new(Level::Info, text).with("address", strip_scheme(&url)));
+            self.log.write(&LogLine::info(text).with("address", strip_scheme(&url)));
         }
     }
 
@@ -391,7 +391,7 @@ impl Process {
             Message::Signal(signal) => {
                 let text = "received signal; shutting down";
                 let name = if signal == SIGINT { "interrupt" } else { "terminated" };
-                self.log.write(&LogLine::new(Level::Info, text).with("signal", name));
+                self.log.write(&LogLine::info(text).with("signal", name));
                 self.signal = Some(signal);
                 // Refused clients try another member at once. Peer listeners come first in the
                 // list, so their indices stay valid.
@@ -408,7 +408,7 @@ impl Process {
             return;
         }
         for url in self.config.flags.list("listen-metrics-urls") {
-            self.log.write(&LogLine::new(Level::Info, "serving metrics").with("address", &**url));
+            self.log.write(&LogLine::info("serving metrics").with("address", &**url));
         }
         self.accept_all();
     }

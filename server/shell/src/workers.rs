@@ -18,7 +18,7 @@ use detcd::driver::turns::Turns;
 use detcd::member::DiskImage;
 use detcd::member::bootstrap::Resolution;
 use detcd::member::work::{Work, WorkDone, WorkQueue};
-use detcd::report::{Level, LogLine, Stop};
+use detcd::report::{LogLine, Stop};
 use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
@@ -191,12 +191,12 @@ fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>
     if let Some(tracing) = Tracing::of(&config.flags) {
         let mut collector = Collector::new(tracing.address.to_owned());
         let own = mailbox.clone();
-        own.send(Message::LogLine(LogLine::new(Level::Info, "distributed tracing setup enabled")));
+        own.send(Message::LogLine(LogLine::info("distributed tracing setup enabled")));
         Builder::new().name("traces".to_owned()).spawn(move || {
             for spans in waiting {
                 if let Err(error) = collector.send(&spans) {
-                    let line = LogLine::new(Level::Warn, "traces were not exported");
-                    own.send(Message::LogLine(line.with("error", error.to_string())));
+                    let line = LogLine::warn("traces were not exported");
+                    own.send(Message::LogLine(line.with("error", error)));
                 }
             }
         })?;
@@ -222,7 +222,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
         tries += 1;
         if tries % LOCK_LOG_INTERVAL == 0 {
             let text = "db file is flocked by another process, or taking too long";
-            let line = LogLine::new(Level::Info, text).with("path", &*path);
+            let line = LogLine::info(text).with("path", &*path);
             let took = LOCK_RETRY_INTERVAL * tries;
             mailbox.send(Message::LogLine(line.with("took", format!("{took:?}"))));
         }
@@ -238,7 +238,7 @@ fn upgrade(config: &Config, image: &DiskImage) -> Option<LogLine> {
     let text = "the cluster will be of this server's version once all its members are, and etcd of \
                 the old one does not start from it then; `--compat-version` stays with the old one, \
                 `etcdctl downgrade enable` goes back to it";
-    let line = LogLine::new(Level::Warn, text).with("cluster-version", cluster.short());
+    let line = LogLine::warn(text).with("cluster-version", cluster.short());
     (cluster < own).then(|| line.with("server-version", own.short()))
 }
 

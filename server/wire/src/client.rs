@@ -27,7 +27,7 @@ const BACKLOG_MAX: usize = 1 << 16;
 pub fn settings(config: &Config) -> ClientSettings {
     let access = Arc::new(Access::of(&config.flags));
     let grpc = GrpcSettings::of(config);
-    let defect = config.defect();
+    let defect = config.planted;
     ClientSettings {
         grpc,
         compressor: Compressor::default(),

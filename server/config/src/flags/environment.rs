@@ -5,7 +5,7 @@ use super::{ConfigError, Features, FlagStage, Settings};
 use crate::CompatVersion;
 use crate::flags::table::TABLE;
 use crate::quote::quote;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 
 const PREFIX: &str = "ETCD_";
 
@@ -26,7 +26,7 @@ pub(super) fn adopt(
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(PREFIX)) {
         // Container images set it to the release that they contain.
         if name == "ETCD_VERSION" && !value.is_empty() {
-            let line = LogLine::new(Level::Warn, "cannot set special environment variable");
+            let line = LogLine::warn("cannot set special environment variable");
             lines.push(line.with("key", name.as_str()).with("value", value.as_str()));
             continue;
         }
@@ -35,7 +35,7 @@ pub(super) fn adopt(
             return Err(ConfigError::new(FlagStage::Shadowed, name.clone()));
         }
         let Some(flag) = flag.filter(|_| !value.is_empty()) else {
-            let line = LogLine::new(Level::Warn, "unrecognized environment variable");
+            let line = LogLine::warn("unrecognized environment variable");
             lines.push(line.with("environment-variable", format!("{name}={value}")));
             continue;
         };
@@ -44,7 +44,7 @@ pub(super) fn adopt(
             ConfigError::new(FlagStage::Verify, text)
         })?;
         let text = "recognized and used environment variable";
-        let line = LogLine::new(Level::Info, text).with("variable-name", name.as_str());
+        let line = LogLine::info(text).with("variable-name", name.as_str());
         lines.push(line.with("variable-value", value.as_str()));
         pairs.push((flag.name.to_owned(), value.clone()));
     }

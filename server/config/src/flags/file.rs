@@ -15,7 +15,7 @@ use super::keys::{Effect, Key, Shape, file_keys};
 use super::start::Derived;
 use super::{ConfigError, DefaultHost, Features, FlagStage, Settings, configure, find};
 use crate::quote::quote;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::value::{self, Value, ValueKind};
 use crate::{CompatVersion, Config};
 
@@ -49,7 +49,7 @@ pub fn parse_file(
         _ => Err(format!("the file contains {file}: expected a map of keys")),
     };
     for key in reader.unknown {
-        let line = LogLine::new(Level::Warn, "unrecognized key in the configuration file");
+        let line = LogLine::warn("unrecognized key in the configuration file");
         lines.push(line.with("key", key).with("path", path));
     }
     read.map_err(|text| ConfigError::new(FlagStage::Verify, text).in_file(path, &[]))?;

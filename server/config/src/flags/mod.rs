@@ -91,7 +91,7 @@ impl ConfigError {
     /// error, before the usage.
     pub fn lines(&self) -> Vec<LogLine> {
         let line = |level, text| {
-            let mut line = LogLine::new(level, text).with("error", self.text.as_str());
+            let mut line = LogLine::new(level, text).with("error", &self.text);
             line.fields.extend(self.origin.clone());
             line
         };
@@ -100,8 +100,8 @@ impl ConfigError {
             FlagStage::Shadowed => {
                 let text = "conflicting environment variable is shadowed by corresponding \
                             command-line flag (either unset environment variable or disable flag))";
-                let line = LogLine::new(Level::Fatal, text);
-                vec![line.with("environment-variable", self.text.as_str())]
+                let line = LogLine::fatal(text);
+                vec![line.with("environment-variable", &self.text)]
             }
             FlagStage::Start => vec![line(Level::Fatal, "discovery failed")],
             FlagStage::Verify => {
@@ -244,7 +244,7 @@ fn invalid(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
 
 /// The warnings and notes that etcd logs at startup for this configuration.
 pub fn warnings(config: &Config) -> Vec<LogLine> {
-    let warn = |text: &str| LogLine::new(Level::Warn, text);
+    let warn = |text: &str| LogLine::warn(text);
     let deprecated = config.flags.explicit().filter_map(|flag| deprecation(flag, config.compat));
     let mut lines: Vec<LogLine> = deprecated.map(|text| warn(&text)).collect();
     if config.flags.list("listen-client-http-urls").is_empty() {
@@ -273,8 +273,9 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
     }
     if config.set_member_local_addr {
         lines.push(match config.local_address() {
-            Some(address) => LogLine::new(Level::Info, "setting member local address")
-                .with("LocalAddr", address.to_string()),
+            Some(address) => {
+                LogLine::info("setting member local address").with("LocalAddr", address)
+            }
             None => {
                 warn("unable to set a member local address due to lack of suitable local addresses")
                     .with("advertise-peer-urls", list(&config.initial_advertise_peer_urls))
@@ -283,7 +284,7 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
     }
     if config.flags.text("data-dir").is_empty() {
         let line = warn("'data-dir' was empty; using default");
-        lines.push(line.with("data-dir", config.data_dir.as_str()));
+        lines.push(line.with("data-dir", &config.data_dir));
     }
     lines
 }

@@ -3,7 +3,7 @@
 use crate::CompatVersion::{V3_5, V3_6, V3_7};
 use crate::json::list;
 use crate::quote::duration;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::value::Value;
 use crate::{AutoCompaction, Config};
 
@@ -45,7 +45,7 @@ const AS_GIVEN: [&str; 31] = [
 impl Config {
     /// The line that etcd logs once it listens.
     pub fn startup_line(&self) -> LogLine {
-        let mut line = LogLine::new(Level::Info, "starting an etcd server")
+        let mut line = LogLine::info("starting an etcd server")
             .with("etcd-version", self.compat.server_version());
         let given = AS_GIVEN.into_iter();
         line.fields.extend(given.filter_map(|name| Some((name, shown(self.flags.get(name)?)))));

@@ -5,7 +5,6 @@ use crate::proto::{v3electionpb, v3lockpb};
 
 /// A unary client request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum Request {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
@@ -40,7 +39,6 @@ pub enum Request {
 
 /// An Auth service request other than `Authenticate`. All go through the log, even reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum AuthRequest {
     Enable(pb::AuthEnableRequest),
     Disable(pb::AuthDisableRequest),
@@ -62,7 +60,6 @@ pub enum AuthRequest {
 
 /// The response to the request of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum Response {
     Range(pb::RangeResponse),
     Put(pb::PutResponse),
@@ -96,7 +93,6 @@ pub enum Response {
 
 /// A response of the Auth service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum AuthResponse {
     /// Any response that consists only of a header.
     Done(Option<pb::ResponseHeader>),

@@ -8,7 +8,6 @@ use crate::version::CompatVersion;
 
 /// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
 pub enum Code {
     Ok = 0,
     Cancelled = 1,
@@ -51,7 +50,6 @@ macro_rules! errors {
     ($($name:ident $code:ident $text:literal;)*) => {
         /// Every error that the API can return to a client.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[allow(missing_docs)]
         pub enum ApiError { $($name,)* }
 
         impl ApiError {

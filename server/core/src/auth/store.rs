@@ -15,7 +15,7 @@ use crate::digest::Digest;
 use crate::planted::{Defect, Planted};
 use crate::proto::authpb::{Permission, Role, User, UserAddOptions, permission};
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::version::CompatVersion;
 
 /// All users and roles.
@@ -60,7 +60,6 @@ pub struct Changed {
 
 /// A changed database row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Row {
     Enabled,
     Revision,
@@ -270,7 +269,7 @@ impl AuthStore {
             return Err(ApiError::RootRoleMissing);
         }
         self.is_enabled = true;
-        let line = LogLine::new(Level::Info, "enabled authentication");
+        let line = LogLine::info("enabled authentication");
         Ok(Some(Changed { rows: vec![Row::Enabled], line, logged_out: None }))
     }
 
@@ -287,7 +286,7 @@ impl AuthStore {
         // As in etcd: a damaged database may hold any number.
         self.revision = self.revision.wrapping_add(1);
         let rows = rows.into_iter().chain([Row::Revision]).collect();
-        Changed { rows, line: LogLine::new(Level::Info, text), logged_out: None }
+        Changed { rows, line: LogLine::info(text), logged_out: None }
     }
 
     fn user_changed(&mut self, user: User, text: &str) -> Changed {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{BackupError, NamedPath};
 use crate::config::CompatVersion;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Proposal;
 use crate::storage::bolt::{Bolt, BoltOptions};
 use crate::storage::disk::Disk;
@@ -58,12 +58,12 @@ pub fn migrate(
         None => {
             let text = "failed to detect storage version. Please make sure you are using data dir \
                         from etcd v3.5 and older";
-            lines.push(LogLine::new(Level::Error, text));
+            lines.push(LogLine::error(text));
             return Err(BackupError::Migrate("missing term information".to_owned()));
         }
     };
     if current == *target {
-        let line = LogLine::new(Level::Info, "storage version up-to-date");
+        let line = LogLine::info("storage version up-to-date");
         lines.push(line.with("storage-version", current.short()));
         return Ok(());
     }
@@ -71,22 +71,22 @@ pub fn migrate(
     let needed = needed_version(&**disk, &wal_dir)?;
     if current.major != target.major {
         let text = "Changing major storage version is not supported";
-        let line = LogLine::new(Level::Error, text).with("storage-version", current.to_string());
-        lines.push(line.with("target-storage-version", target.to_string()));
+        let line = LogLine::error(text).with("storage-version", &current);
+        lines.push(line.with("target-storage-version", target));
     }
     let refusal = refusal(&current, target, needed, compat);
     let changes = match refusal {
         None => schema::migration(&current, target),
         Some(text) if !is_forced => return Err(BackupError::Migrate(text)),
         Some(text) => {
-            let line = LogLine::new(Level::Info, "normal migrate failed, trying with force");
+            let line = LogLine::info("normal migrate failed, trying with force");
             lines.push(line.with("error", text));
             let is_written = *target > UNWRITTEN_VERSION;
             let change = schema::storage_version(Some(target).filter(|_| is_written));
             lines.push(match is_written {
-                true => LogLine::new(Level::Warn, "forcefully set storage version")
+                true => LogLine::warn("forcefully set storage version")
                     .with("storage-version", target.short()),
-                false => LogLine::new(Level::Warn, "forcefully cleared storage version"),
+                false => LogLine::warn("forcefully cleared storage version"),
             });
             database.commit([change])?;
             return Ok(());
@@ -94,8 +94,8 @@ pub fn migrate(
     };
     for (version, change) in changes {
         database.commit([change])?;
-        let line = LogLine::new(Level::Info, "updated storage version");
-        lines.push(line.with("new-storage-version", version.to_string()));
+        let line = LogLine::info("updated storage version");
+        lines.push(line.with("new-storage-version", version));
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ use crate::mvcc::Revision;
 use crate::planted::{Defect, Planted};
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::raftpb::ConfState;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::bolt::{Bolt, BoltOptions, ReadTx};
 use crate::storage::database::BucketChange;
 use crate::storage::disk::Disk;
@@ -109,12 +109,12 @@ pub fn restore(
     let wal_dir = settings.wal_dir.clone();
     let wal_dir = wal_dir.unwrap_or_else(|| settings.data_dir.below("member/wal"));
     let log_line = |text: &str| {
-        LogLine::new(Level::Info, text)
-            .with("path", &*settings.snapshot.named)
-            .with("wal-dir", &*wal_dir.named)
-            .with("data-dir", &*settings.data_dir.named)
-            .with("snap-dir", &*snap_dir.named)
-            .with("initial-memory-map-size", settings.map_bytes.to_string())
+        LogLine::info(text)
+            .with("path", &settings.snapshot.named)
+            .with("wal-dir", &wal_dir.named)
+            .with("data-dir", &settings.data_dir.named)
+            .with("snap-dir", &snap_dir.named)
+            .with("initial-memory-map-size", settings.map_bytes)
     };
     lines.push(log_line("restoring snapshot"));
     let database = snap_dir.below("db");
@@ -184,7 +184,7 @@ fn change_database(
     let tx = database.read();
     let mut changes = Vec::new();
     let text = "Trimming membership information from the backend...";
-    lines.push(LogLine::new(Level::Info, text));
+    lines.push(LogLine::info(text));
     for name in [bucket::MEMBERS, bucket::MEMBERS_REMOVED] {
         for row in tx.rows(name.as_bytes())? {
             changes.push(BucketChange::delete(name, row?.0));
@@ -243,18 +243,18 @@ fn bump(
     let bumped = latest.checked_add(amount).filter(|bumped| *bumped <= Revision::BUMPED_MAX);
     let bumped = bumped.ok_or_else(too_large)?;
     lines.push(
-        LogLine::new(Level::Info, "bumping latest revision")
-            .with("latest-revision", latest.to_string())
-            .with("bump-amount", by.to_string())
-            .with("new-latest-revision", bumped.to_string()),
+        LogLine::info("bumping latest revision")
+            .with("latest-revision", latest)
+            .with("bump-amount", by)
+            .with("new-latest-revision", bumped),
     );
     let key = Bytes::copy_from_slice(&Revision::new(bumped, 0).bucket_key());
     changes.push(BucketChange::put(bucket::KEY, key, Bytes::new()));
     if settings.planted.is(Defect::BackupUnmarked) {
         return Ok(());
     }
-    let line = LogLine::new(Level::Info, "marking revision compacted");
-    lines.push(line.with("revision", bumped.to_string()));
+    let line = LogLine::info("marking revision compacted");
+    lines.push(line.with("revision", bumped));
     changes.push(schema::scheduled_compact_revision(bumped));
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::id::MemberId;
 use crate::member::bootstrap::listed_members;
 use crate::membership::check_downgrade;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::bolt::Bolt;
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseImage, bucket};
@@ -18,7 +18,7 @@ use crate::storage::schema::{DatabaseImage, bucket};
 /// The warnings for a planned restore. There are none if the snapshot cannot be read.
 pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine> {
     let Ok((image, missing)) = cluster_rows(disk, settings) else { return Vec::new() };
-    let warn = |text: &str| LogLine::new(Level::Warn, text);
+    let warn = |text: &str| LogLine::warn(text);
     let mut lines = Vec::new();
     if !missing.is_empty() {
         lines.push(
@@ -66,7 +66,7 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
     if let Some(why) = shared_token(&image, settings) {
         lines.push(
             warn("members of two clusters with one token and the same addresses mix their data")
-                .with("initial-cluster-token", &*settings.token)
+                .with("initial-cluster-token", &settings.token)
                 .with("reason", why),
         );
     }
@@ -76,7 +76,7 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
                 "the server appends `member` itself: given the parent directory, it would start \
                  an empty cluster",
             )
-            .with("data-dir", &*settings.data_dir.named),
+            .with("data-dir", &settings.data_dir.named),
         );
     }
     lines

@@ -17,7 +17,7 @@ use crate::member::io::Input;
 use crate::membership::Membership;
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::proto::etcdserverpb::SnapshotResponse;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Recovered;
 use crate::storage::backend::Chunk;
 use crate::storage::database::{
@@ -370,9 +370,9 @@ impl DiskQueue {
     /// Registers an incoming snapshot, whose database follows. Returns a line to log.
     pub fn receive(&mut self, incoming: Incoming) -> LogLine {
         let index = incoming.message.snapshot_index();
-        let line = LogLine::new(Level::Info, "receiving database snapshot")
-            .with("remote-snapshot-sender-id", incoming.from.to_string())
-            .with("incoming-snapshot-index", index.to_string());
+        let line = LogLine::info("receiving database snapshot")
+            .with("remote-snapshot-sender-id", incoming.from)
+            .with("incoming-snapshot-index", index);
         let replaced = self.arriving.insert(incoming.id, incoming);
         assert!(replaced.is_none(), "each transfer has an ID of its own");
         line
@@ -416,14 +416,14 @@ impl DiskQueue {
         match result {
             Ok(state) => {
                 self.arrived.insert(index, state.membership().clone());
-                let line = LogLine::new(Level::Info, "received and saved database snapshot")
-                    .with("incoming-snapshot-index", index.to_string());
+                let line = LogLine::info("received and saved database snapshot")
+                    .with("incoming-snapshot-index", index);
                 events.push(DiskEvent::LogLine(line));
                 events.push(DiskEvent::Deliver(Input::SnapshotArrived { from, message, state }));
             }
             Err(error) => {
                 let text = "failed to save incoming database snapshot";
-                let line = LogLine::new(Level::Warn, text).with("error", error);
+                let line = LogLine::warn(text).with("error", error);
                 events.push(DiskEvent::LogLine(line));
             }
         }

@@ -447,7 +447,7 @@ impl Node {
             return;
         }
         if !self.has_logged_fatal {
-            self.log(LogLine::new(Level::Fatal, "server stopped").with("error", &*stop.reason));
+            self.log(LogLine::fatal("server stopped").with("error", &stop.reason));
         }
         self.phase = Phase::Exited(stop.clone());
     }
@@ -483,7 +483,7 @@ impl Node {
     pub fn log_closed(&mut self, closed: Result<(), Failure>) {
         if let Phase::Closing(stop) = &self.phase {
             self.phase = Phase::Exited(stop.clone());
-            self.log(LogLine::new(Level::Info, "closed etcd server"));
+            self.log(LogLine::info("closed etcd server"));
         }
         if let Err(failure) = closed {
             self.fail(&failure);

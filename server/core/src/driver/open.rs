@@ -88,7 +88,7 @@ pub fn open(
         return Err(OpenError::Refused(stop));
     }
     let layout = layout(config, settings.locate);
-    let wal = WalSettings { planted: config.defect(), ..settings.wal };
+    let wal = WalSettings { planted: config.planted, ..settings.wal };
     let mut opened = backend::open(disk, &settings.engine, layout, wal, lines)?;
     if let Some(log) = &opened.log {
         let v2_members = opened.v2_members.as_ref();

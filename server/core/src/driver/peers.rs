@@ -13,7 +13,7 @@ use crate::id::MemberId;
 use crate::member::io::{DialRefusal, Input, PeerChange};
 use crate::message::RaftMessage;
 use crate::proto::raftpb::MessageType;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::PinId;
 
 /// Streams are dialed at most this often.
@@ -41,13 +41,11 @@ impl Stream {
     /// The line for a stream that is up or lost. `side` is the field that names its kind.
     fn line<C>(self, is_up: bool, side: &'static str, peer: MemberId) -> PeerAction<C> {
         let line = match is_up {
-            true => {
-                LogLine::new(Level::Info, "established TCP streaming connection with remote peer")
-            }
-            false => LogLine::new(Level::Warn, "lost TCP streaming connection with remote peer"),
+            true => LogLine::info("established TCP streaming connection with remote peer"),
+            false => LogLine::warn("lost TCP streaming connection with remote peer"),
         };
         let kind = if self == Stream::Message { "stream Message" } else { "stream MsgApp v2" };
-        PeerAction::LogLine(line.with(side, kind).with("remote-peer-id", peer.to_string()))
+        PeerAction::LogLine(line.with(side, kind).with("remote-peer-id", peer))
     }
 }
 
@@ -407,10 +405,10 @@ impl<C: Copy + PartialEq> Peers<C> {
             return None;
         };
         self.posts.insert(number, Posted { peer: to, snapshot: Some(database.pin) });
-        let line = LogLine::new(Level::Info, "sending database snapshot")
-            .with("snapshot-index", message.snapshot_index().to_string())
-            .with("remote-peer-id", to.to_string())
-            .with("bytes", database.size_bytes.to_string());
+        let line = LogLine::info("sending database snapshot")
+            .with("snapshot-index", message.snapshot_index())
+            .with("remote-peer-id", to)
+            .with("bytes", database.size_bytes);
         out.push(PeerAction::LogLine(line));
         out.push(PeerAction::Post { number, url, message, database: Some(database) });
         Some(number)
@@ -455,10 +453,10 @@ impl<C: Copy + PartialEq> Peers<C> {
         if posted.snapshot.is_some() {
             let delivered = result.is_ok();
             let line = match delivered {
-                true => LogLine::new(Level::Info, "sent database snapshot"),
-                false => LogLine::new(Level::Warn, "failed to send database snapshot"),
+                true => LogLine::info("sent database snapshot"),
+                false => LogLine::warn("failed to send database snapshot"),
             };
-            out.push(PeerAction::LogLine(line.with("remote-peer-id", id.to_string())));
+            out.push(PeerAction::LogLine(line.with("remote-peer-id", id)));
             out.push(tell(Input::SnapshotStatus { peer: id, delivered }));
         }
         true

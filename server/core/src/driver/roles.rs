@@ -3,7 +3,7 @@
 
 use crate::id::MemberId;
 use crate::member::io::{Note, Role};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 
 /// What a process has logged of its role so far.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,7 +41,7 @@ impl RoleLog {
             (old, new) => Some(format!("changed leader from {old} to {new}")),
         };
         lines.extend(change.map(|change| format!("raft.node: {id} {change} at term {term}")));
-        lines.into_iter().map(|text| LogLine::new(Level::Info, text)).collect()
+        lines.into_iter().map(|text| LogLine::info(text)).collect()
     }
 }
 

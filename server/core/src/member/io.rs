@@ -73,7 +73,6 @@ pub enum StreamKind {
 
 /// A message from the client on an open stream.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum StreamMessage {
     Watch(pb::WatchRequest),
     KeepAlive(pb::LeaseKeepAliveRequest),
@@ -84,7 +83,6 @@ pub enum StreamMessage {
 
 /// A message to the client on an open stream.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum StreamItem {
     Watch(pb::WatchResponse),
     KeepAlive(pb::LeaseKeepAliveResponse),
@@ -432,7 +430,6 @@ pub enum Note {
 
 /// A raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Role {
     Follower,
     PreCandidate,

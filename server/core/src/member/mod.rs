@@ -102,12 +102,12 @@ impl Member {
     ) -> Member {
         let database = Database { image: disk.database, size: disk.database_size };
         for flag in config.ignored_flags() {
-            let line = LogLine::new(Level::Warn, "this flag has no effect yet").with("flag", flag);
+            let line = LogLine::warn("this flag has no effect yet").with("flag", flag);
             out.push(Output::LogLine(line));
         }
         if config.asks_for_v2_api() {
             let text = "--enable-v2 has no effect: detcd does not serve the v2 API";
-            out.push(Output::LogLine(LogLine::new(Level::Warn, text)));
+            out.push(Output::LogLine(LogLine::warn(text)));
         }
         let mut member = Member { config, seed, phase: Phase::Stopped, database };
         let metadata = disk.log.as_ref().map(|log| &log.metadata[..]);
@@ -302,7 +302,7 @@ impl Member {
         let database = std::mem::take(&mut self.database);
         let mut next_number = 1;
         if self.config.force_new_cluster {
-            if self.config.defect().is(Defect::BootFncLeftover)
+            if self.config.planted.is(Defect::BootFncLeftover)
                 && let Some(members) = &mut log.snapshot.conf_state
             {
                 members.learners.clear();
@@ -327,7 +327,7 @@ impl Member {
             out.push(Output::LogLine(
                 identity
                     .line(Level::Info, "restarting local member")
-                    .with("commit-index", log.hard_state.commit.to_string()),
+                    .with("commit-index", log.hard_state.commit),
             ));
         }
         let start = Start {

@@ -119,7 +119,7 @@ impl DatabaseQueue {
         let batch_interval = config.backend_batch_interval;
         let batch_limit = config.backend_batch_limit;
         let mut persistence = DatabaseQueue {
-            defect: config.defect(),
+            defect: config.planted,
             batch_interval,
             batch_limit,
             size,

@@ -54,14 +54,13 @@ impl Identity {
     #[track_caller]
     pub fn line(self, level: Level, message: &str) -> LogLine {
         LogLine::new(level, message)
-            .with("cluster-id", self.cluster.to_string())
-            .with("local-member-id", self.member.to_string())
+            .with("cluster-id", self.cluster)
+            .with("local-member-id", self.member)
     }
 }
 
 /// Why a committed membership change is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs)]
 pub enum MembershipError {
     #[error("membership: ID removed")]
     IdRemoved,
@@ -246,9 +245,9 @@ impl Membership {
             MemberChange::Add(member) => {
                 let line = identity
                     .line(Level::Info, "added member")
-                    .with("added-peer-id", member.id.to_string())
+                    .with("added-peer-id", member.id)
                     .with("added-peer-peer-urls", json::list(&member.peer_urls))
-                    .with("added-peer-is-learner", member.is_learner.to_string());
+                    .with("added-peer-is-learner", member.is_learner);
                 assert!(!self.is_removed(member.id), "a removed ID never returns");
                 self.members.insert(member.id, member);
                 line
@@ -258,9 +257,7 @@ impl Membership {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.is_learner = false;
                 }
-                identity
-                    .line(Level::Info, "promote member")
-                    .with("promoted-member-id", id.to_string())
+                identity.line(Level::Info, "promote member").with("promoted-member-id", id)
             }
             MemberChange::Remove(id) => {
                 self.removed.insert(id);
@@ -270,9 +267,9 @@ impl Membership {
                 let is_learner = self.get(id).is_some_and(|member| member.is_learner);
                 let line = identity
                     .line(Level::Info, "updated member")
-                    .with("updated-remote-peer-id", id.to_string())
+                    .with("updated-remote-peer-id", id)
                     .with("updated-remote-peer-urls", json::list(&peer_urls))
-                    .with("updated-remote-peer-is-learner", is_learner.to_string());
+                    .with("updated-remote-peer-is-learner", is_learner);
                 self.members.get_mut(&id).expect("only a member is updated").peer_urls = peer_urls;
                 line
             }
@@ -303,7 +300,7 @@ impl Membership {
         if self.is_removed(id) {
             let line = identity
                 .line(Level::Warn, "skipped attributes update of removed member")
-                .with("updated-peer-id", id.to_string());
+                .with("updated-peer-id", id);
             return Ok(Some(line));
         }
         Err(Stop { exit_code: 2, reason: "failed to update; member unknown".to_owned() })
@@ -385,13 +382,13 @@ fn removed_line(identity: Identity, id: MemberId, member: Option<&MemberInfo>) -
     let Some(member) = member else {
         return identity
             .line(Level::Warn, "skipped removing already removed member")
-            .with("removed-remote-peer-id", id.to_string());
+            .with("removed-remote-peer-id", id);
     };
     identity
         .line(Level::Info, "removed member")
-        .with("removed-remote-peer-id", id.to_string())
+        .with("removed-remote-peer-id", id)
         .with("removed-remote-peer-urls", json::list(&member.peer_urls))
-        .with("removed-remote-peer-is-learner", member.is_learner.to_string())
+        .with("removed-remote-peer-is-learner", member.is_learner)
 }
 
 /// FNV-1a over length-prefixed fields.

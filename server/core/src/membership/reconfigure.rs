@@ -10,7 +10,7 @@ use crate::api::ApiError;
 use crate::id::MemberId;
 use crate::membership::Identity;
 use crate::membership::MemberInfo;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 
 /// A peer is healthy once it has been connected for longer than this.
@@ -81,12 +81,11 @@ impl Membership {
         {
             return Ok(());
         }
-        let line = LogLine::new(
-            Level::Warn,
+        let line = LogLine::warn(
             "rejecting member add request; local member has not been connected to majority peers, \
              reconfigure breaks active quorum",
         )
-        .with("local-member-id", identity.member.to_string())
+        .with("local-member-id", identity.member)
         .with(requested.0, requested.1)
         .with("error", ApiError::Unhealthy.text());
         Err(Refused { error: ApiError::Unhealthy, lines: vec![line] })
@@ -121,14 +120,13 @@ impl Membership {
         if active >= 2 + voters.len().saturating_sub(1) / 2 {
             return Ok(());
         }
-        let line = LogLine::new(
-            Level::Warn,
+        let line = LogLine::warn(
             "rejecting member remove request; local member has not been connected to all peers, \
              reconfigure breaks active quorum",
         )
-        .with("local-member-id", identity.member.to_string())
-        .with("requested-member-remove", id.to_string())
-        .with("active-peers", active.to_string())
+        .with("local-member-id", identity.member)
+        .with("requested-member-remove", id)
+        .with("active-peers", active)
         .with("error", ApiError::Unhealthy.text());
         Err(Refused { error: ApiError::Unhealthy, lines: vec![line] })
     }
@@ -157,11 +155,11 @@ fn started(members: &[&MemberInfo]) -> usize {
 
 fn not_enough(what: &str, voters: &[&MemberInfo], quorum: usize, identity: Identity) -> LogLine {
     let text = format!("rejecting member {what}; started member will be less than quorum");
-    LogLine::new(Level::Warn, text)
-        .with("number-of-started-member", started(voters).to_string())
-        .with("quorum", quorum.to_string())
-        .with("cluster-id", identity.cluster.to_string())
-        .with("local-member-id", identity.member.to_string())
+    LogLine::warn(text)
+        .with("number-of-started-member", started(voters))
+        .with("quorum", quorum)
+        .with("cluster-id", identity.cluster)
+        .with("local-member-id", identity.member)
 }
 
 fn few_started(
@@ -171,8 +169,8 @@ fn few_started(
     identity: Identity,
 ) -> Refused {
     let text = format!("rejecting member {what} request; not enough healthy members");
-    let second = LogLine::new(Level::Warn, text)
-        .with("local-member-id", identity.member.to_string())
+    let second = LogLine::warn(text)
+        .with("local-member-id", identity.member)
         .with(requested.0, requested.1)
         .with("error", ApiError::NotEnoughStarted.text());
     Refused { error: ApiError::NotEnoughStarted, lines: vec![first, second] }

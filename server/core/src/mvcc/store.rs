@@ -80,7 +80,7 @@ impl Store {
 
     /// An empty store for a member with this configuration.
     pub fn of(config: &Config) -> Store {
-        let mut store = Store::with_defect(config.defect()).archiving(config.archiving);
+        let mut store = Store::with_defect(config.planted).archiving(config.archiving);
         store.state.checks_puts_first = config.compat == CompatVersion::V3_5;
         store
     }

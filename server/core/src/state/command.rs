@@ -19,7 +19,6 @@ use crate::version::Version;
 
 /// A change to the replicated state, as recorded in the log.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)]
 pub enum Command {
     Put(pb::PutRequest),
     DeleteRange(pb::DeleteRangeRequest),

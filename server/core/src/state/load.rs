@@ -48,11 +48,11 @@ impl Recovered {
     /// If a row of any bucket is malformed.
     pub fn load(image: &DatabaseImage, config: &Config) -> Result<Recovered, SchemaError> {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
-        let mut lessor = lessor.with_defect(config.defect());
+        let mut lessor = lessor.with_defect(config.planted);
         let store = Store::restore(Store::of(config), image, &mut lessor)?;
         let membership = Membership::restore(image)?;
         let alarms = Alarms::restore(image)?;
-        let auth = AuthStore::restore(image)?.with_defect(config.defect());
+        let auth = AuthStore::restore(image)?.with_defect(config.planted);
         let state = State { store, lessor, membership, alarms, auth, rows: Some(Vec::new()) };
         Ok(Recovered {
             mark: image.mark()?,
@@ -109,19 +109,19 @@ impl Recovered {
         let member_line = |member: &MemberInfo| {
             identity
                 .line(Level::Info, "recovered/added member from store")
-                .with("recovered-remote-peer-id", member.id.to_string())
+                .with("recovered-remote-peer-id", member.id)
                 .with("recovered-remote-peer-urls", json::list(&member.peer_urls))
-                .with("recovered-remote-peer-is-learner", member.is_learner.to_string())
+                .with("recovered-remote-peer-is-learner", member.is_learner)
         };
         let mut lines: Vec<LogLine> = self.state.membership.members().map(member_line).collect();
         if let Some(version) = self.state.membership.cluster_version() {
             lines.push(
-                LogLine::new(Level::Info, "set cluster version from store")
+                LogLine::info("set cluster version from store")
                     .with("cluster-version", version.short()),
             );
         }
         let revision = self.state.store.revision().to_string();
-        lines.push(LogLine::new(Level::Info, "kvstore restored").with("current-rev", revision));
+        lines.push(LogLine::info("kvstore restored").with("current-rev", revision));
         lines
     }
 }

@@ -26,7 +26,7 @@ use crate::membership::{Downgrade, Identity, MemberChange, Membership};
 use crate::mvcc::Store;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 use crate::storage::database::{BucketChange, concat_changes};
 use crate::storage::schema;
 use crate::time::Monotonic;
@@ -126,7 +126,7 @@ impl State {
     pub fn new(config: &Config) -> State {
         State {
             store: Store::of(config),
-            lessor: Lessor::new(LessorConfig::of(config)).with_defect(config.defect()),
+            lessor: Lessor::new(LessorConfig::of(config)).with_defect(config.planted),
             membership: Membership::default(),
             alarms: Alarms::default(),
             auth: AuthStore::default(),
@@ -377,7 +377,7 @@ impl State {
             self.record(|| row(alarm));
             // Later versions do not log this.
             if by.config.compat == CompatVersion::V3_5 {
-                let line = LogLine::new(Level::Warn, text)
+                let line = LogLine::warn(text)
                     .with("alarm", alarm.alarm().as_str_name())
                     .with("from", format!("{:x}", alarm.member_id));
                 lines.push(line);

@@ -24,7 +24,7 @@ use crate::membership::{Identity, MemberChange, MemberInfo, Membership, json};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::proto::raftpb::{ConfChange, ConfState};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::BucketChange;
 use crate::storage::log::{EntryKind, LogEntry};
 use crate::storage::schema::{self, DatabaseImage};
@@ -62,7 +62,7 @@ impl Repair {
         let covered = record.entries.partition_point(|entry| entry.index <= mark.index);
         let entries = &record.entries[..covered];
         let conf_state = record.snapshot.conf_state.clone().unwrap_or_default();
-        let is_trusted = image.has_storage_version() || config.defect().is(Defect::MemberDualStore);
+        let is_trusted = image.has_storage_version() || config.planted.is(Defect::MemberDualStore);
         let actual = match record.v2_members.filter(|_| !is_trusted) {
             Some(v2_members) => {
                 let learners = mark.conf_state.unwrap_or_default().learners;
@@ -89,8 +89,8 @@ impl Repair {
             let text =
                 |row: Option<&MemberInfo>| row.map_or("none".to_owned(), json::encode_member);
             repair.lines.push(
-                LogLine::new(Level::Warn, "repaired a member in the database from the raft log")
-                    .with("member-id", id.to_string())
+                LogLine::warn("repaired a member in the database from the raft log")
+                    .with("member-id", id)
                     .with("was", text(before))
                     .with("is", text(after)),
             );

@@ -7,7 +7,7 @@ use std::io;
 
 use super::disk::{Disk, Path};
 use crate::config::CompatVersion;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 
 /// The result of inspecting a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,14 +26,14 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => {
             directory.fail(1, format!("failed to list data directory: {error}"));
-            let line = LogLine::new(Level::Fatal, "failed to list data directory");
-            directory.lines.push(line.with("dir", data_dir).with("error", error.to_string()));
+            let line = LogLine::fatal("failed to list data directory");
+            directory.lines.push(line.with("dir", data_dir).with("error", error));
             return directory;
         }
     };
     for name in names.iter().filter(|name| !matches!(&name[..], "member" | "proxy")) {
         directory.lines.push(
-            LogLine::new(Level::Warn, "found invalid file under data directory")
+            LogLine::warn("found invalid file under data directory")
                 .with("filename", name)
                 .with("data-dir", data_dir),
         );
@@ -42,7 +42,7 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
     match (has("member"), has("proxy")) {
         (true, true) => {
             let text = "invalid datadir; both member and proxy directories exist";
-            directory.lines.push(LogLine::new(Level::Fatal, text));
+            directory.lines.push(LogLine::fatal(text));
             directory.fail(1, text.to_owned());
         }
         (true, false) => {
@@ -55,13 +55,13 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
         (false, true) if compat == CompatVersion::V3_5 => {
             directory.log("server has been already initialized", data_dir, "proxy");
             let text = "a v2 proxy is not supported by this server";
-            directory.lines.push(LogLine::new(Level::Fatal, text).with("data-dir", data_dir));
+            directory.lines.push(LogLine::fatal(text).with("data-dir", data_dir));
             directory.fail(1, text.to_owned());
         }
         (false, true) => {
             directory.log("server has already been initialized", data_dir, "proxy");
             let text = "v2 http proxy has already been deprecated in 3.6";
-            directory.lines.push(LogLine::new(Level::Fatal, text).with("dir-type", "proxy"));
+            directory.lines.push(LogLine::fatal(text).with("dir-type", "proxy"));
             directory.fail(2, text.to_owned());
         }
         (false, false) if compat == CompatVersion::V3_5 => {}
@@ -72,7 +72,7 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
 
 impl Directory {
     fn log(&mut self, text: &str, data_dir: &str, kind: &str) {
-        let line = LogLine::new(Level::Info, text);
+        let line = LogLine::info(text);
         self.lines.push(line.with("data-dir", data_dir).with("dir-type", kind));
     }
 

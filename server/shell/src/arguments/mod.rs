@@ -7,7 +7,7 @@ use std::path::Path;
 
 use detcd::config::flags::{ConfigError, TABLE, parse_file};
 use detcd::config::{CompatVersion, Config};
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::storage::disk::go_error_text;
 use detcd_tls::lacks_ciphers;
 
@@ -104,7 +104,7 @@ pub fn from_file(
     let config = parse_file(path, &file, compat, default_host, lines)?;
     let loaded = "loaded server configuration, other configuration command line flags and \
                   environment variables will be ignored if provided";
-    lines.push(LogLine::new(Level::Info, loaded).with("path", path));
+    lines.push(LogLine::info(loaded).with("path", path));
     Ok(config)
 }
 
@@ -115,7 +115,7 @@ pub fn from_file(
 /// The fatal log line, if it needs the v2 proxy, or TLS with none but unsupported ciphers.
 pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
     let refuse = |part, given: &str| {
-        let line = LogLine::new(Level::Fatal, "this etcd feature is not supported");
+        let line = LogLine::fatal("this etcd feature is not supported");
         Err(line.with("part", part).with("given", given))
     };
     // As in etcd, what a data directory has been decides before the flag does.

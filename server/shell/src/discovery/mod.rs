@@ -66,11 +66,11 @@ pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, Discov
     log(line);
     joined.map_err(|error| {
         let error = format!("failed to join discovery cluster ({error})");
-        log(LogLine::new(Level::Error, "bootstrap failed").with("error", error.as_str()));
+        log(LogLine::error("bootstrap failed").with("error", error.as_str()));
         let text = "failed to bootstrap; discovery token was already used";
-        log(registry.named(LogLine::new(Level::Warn, text)).with("error", error.as_str()));
+        log(registry.named(LogLine::warn(text)).with("error", error.as_str()));
         let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
-        log(LogLine::new(Level::Warn, text));
+        log(LogLine::warn(text));
         DiscoveryError(error)
     })
 }
@@ -146,9 +146,9 @@ impl<'a> Registry<'a> {
                 (true, false) => {
                     if founders.len() > seen {
                         seen = founders.len();
-                        let line = LogLine::new(Level::Info, "waiting for others to register");
-                        let line = self.named(line).with("registered", seen.to_string());
-                        (self.log)(line.with("size", size.to_string()));
+                        let line = LogLine::info("waiting for others to register");
+                        let line = self.named(line).with("registered", seen);
+                        (self.log)(line.with("size", size));
                     }
                     sleep(PAUSE);
                 }
@@ -174,7 +174,7 @@ impl<'a> Registry<'a> {
             let put = json!({ "key": BASE64.encode(key), "value": BASE64.encode(urls) });
             self.ask("/v3/kv/put", &put);
         }
-        let line = LogLine::new(Level::Info, "register member itself successfully");
+        let line = LogLine::info("register member itself successfully");
         (self.log)(self.named(line).with("memberKey", key).with("memberInfo", urls));
     }
 
@@ -214,15 +214,15 @@ impl<'a> Registry<'a> {
                         // The token may have expired. It is cached because logins are expensive.
                         self.token = None;
                         let text = "no answer from the discovery service";
-                        let line = LogLine::new(Level::Warn, text);
+                        let line = LogLine::warn(text);
                         let line = line.with("endpoint", endpoint.as_str());
-                        (self.log)(line.with("error", error.to_string()));
+                        (self.log)(line.with("error", error));
                     }
                 }
             }
             tries = TIMEOUT_MAX.min(tries + 1);
             let pause = Duration::from_secs(1 << tries);
-            let line = LogLine::new(Level::Warn, "retry connecting to discovery service");
+            let line = LogLine::warn("retry connecting to discovery service");
             (self.log)(self.named(line).with("backoff", format!("{pause:?}")));
             sleep(pause);
         }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use detcd::config::Config;
 use detcd::config::url::Url;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 
 use super::{DiscoveryError, records};
 use crate::addresses::resolve;
@@ -53,14 +53,14 @@ fn members_by(
         }
     }
     if !wrong.is_empty() {
-        let line = LogLine::new(Level::Warn, "failed to resolve during SRV discovery");
+        let line = LogLine::warn("failed to resolve during SRV discovery");
         log(line.with("error", wrong.join("\n")));
     }
     if members.is_empty() {
         return Err(wrong.join("\n"));
     }
     for member in &members {
-        let line = LogLine::new(Level::Info, "got bootstrap from DNS for etcd-server");
+        let line = LogLine::info("got bootstrap from DNS for etcd-server");
         log(line.with("node", member.as_str()));
     }
     let is_own = |member: &String| member.split('=').next() == Some(&config.name);

@@ -6,7 +6,7 @@ use crossbeam_channel::Receiver;
 use detcd::config::Config;
 use detcd::config::url::strip_scheme;
 use detcd::membership::json::list;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd_wire::client::PortRole;
 use detcd_wire::node::Port;
 use mio::{Poll, Token, Waker};
@@ -99,7 +99,7 @@ impl EventSources {
             }
             Ok(())
         };
-        let info = |text| LogLine::new(Level::Info, text);
+        let info = |text| LogLine::info(text);
         let urls = list(&config.listen_peer_urls);
         log.write(&info("configuring peer listeners").with("listen-peer-urls", urls));
         listen(Port::Peers, &config.listen_peer_urls)?;
@@ -111,14 +111,14 @@ impl EventSources {
         for url in config.listen_client_urls.iter().filter(|url| !served.contains(url)) {
             let text = "ignoring a URL without TLS: with --listen-client-http-urls, a gRPC port \
                         cannot serve both schemes";
-            log.write(&LogLine::new(Level::Warn, text).with("client-url", &**url));
+            log.write(&LogLine::warn(text).with("client-url", &**url));
         }
         listen(Port::Clients(offer), &served)?;
         listen(Port::Clients(PortRole::Http), pages)?;
         listen(Port::Clients(PortRole::Metrics), config.flags.list("listen-metrics-urls"))?;
         for error in tls.iter().filter_map(|tls| tls.revoked().err()) {
             let text = "rejecting all certificates until the revocation list can be read";
-            log.write(&LogLine::new(Level::Warn, text).with("error", error.to_string()));
+            log.write(&LogLine::warn(text).with("error", error));
         }
         log.write(&config.startup_line());
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), WAKER)?);

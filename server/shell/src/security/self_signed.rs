@@ -8,13 +8,13 @@ use std::path::Path;
 
 use detcd::config::Config;
 use detcd::config::url::Url;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd_wire::node::Port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
-use crate::net::socket::Security;
+
 use crate::telemetry::log::Log;
 
 /// Which set of TLS flags applies.
@@ -61,7 +61,7 @@ impl Side {
         let metrics =
             config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
         let mut urls = self.urls(config).into_iter().chain(metrics);
-        urls.any(|url| Security::of(url) == Security::Tls)
+        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
     }
 
     fn urls(self, config: &Config) -> Vec<&String> {
@@ -114,7 +114,7 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
             }
             None if config.flags.is_on(&format!("{}auto-tls", port.prefix())) => {
                 let text = format!("ignoring {} auto TLS since certs given", port.name());
-                log.write(&LogLine::new(Level::Warn, text));
+                log.write(&LogLine::warn(text));
             }
             _ => {}
         }
@@ -147,8 +147,8 @@ fn make(
     params.not_after =
         end.ok_or_else(|| io::Error::other("--self-signed-cert-validity is too long"))?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let line = LogLine::new(Level::Warn, "automatically generate certificates");
-    log.write(&line.with("certificate-validity-bound-not-after", params.not_after.to_string()));
+    let line = LogLine::warn("automatically generate certificates");
+    log.write(&line.with("certificate-validity-bound-not-after", params.not_after));
     let pair = KeyPair::generate().map_err(io::Error::other)?;
     let signed = params.self_signed(&pair).map_err(io::Error::other)?;
     if let Some(directory) = Path::new(certificate).parent() {
@@ -165,7 +165,7 @@ fn make(
         let mut file = options.write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(text.as_bytes())?;
         let text = format!("created {what} file");
-        log.write(&LogLine::new(Level::Info, text).with("path", path));
+        log.write(&LogLine::info(text).with("path", path));
     }
     Ok(())
 }

@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_line_is_json_with_etcds_keys_in_etcds_order() {
-        let (line, number) = (LogLine::new(Level::Warn, "a \"line\""), line!());
+        let (line, number) = (LogLine::warn("a \"line\""), line!());
         let line = line
             .with("local-member-id", "8211")
             .with("raft-term", "7")

@@ -41,7 +41,6 @@ pub type Events = Vec<(u32, Captured)>;
 
 /// Why the rest of a connection cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs)]
 pub enum Opaque {
     #[error("it uses TLS")]
     Tls,

@@ -19,7 +19,6 @@ const LINE_MAX: usize = 4096;
 
 /// A malformed or oversized HTTP message.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs)]
 pub enum Malformed {
     #[error("malformed HTTP message: {0}")]
     Head(#[from] httparse::Error),

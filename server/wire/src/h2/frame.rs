@@ -21,7 +21,6 @@ macro_rules! codes {
     ($(#[$doc:meta])* $name:ident: $type:ty { $($code:ident = $value:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[allow(missing_docs)]
         pub enum $name { $($code = $value,)* }
 
         impl $name {

@@ -2,7 +2,7 @@
 
 use detcd::api::{CallError, Request, Response};
 use detcd::proto::etcdserverpb as pb;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 
 use crate::tally::Checked;
 
@@ -156,7 +156,7 @@ impl Health {
 
     /// The lines that etcd logs for a request answered with `status` and `output`.
     pub fn warnings(&self, status: u16, output: &str) -> Vec<LogLine> {
-        let warning = |text: &str| LogLine::new(Level::Warn, text);
+        let warning = |text: &str| LogLine::warn(text);
         if status == 200 {
             return Vec::new();
         }
@@ -165,7 +165,7 @@ impl Health {
             let root = if self.kind == HealthEndpoint::Live { "/livez" } else { "/readyz" };
             let path = self.only.iter().fold(root.to_owned(), |root, only| root + "/" + only);
             let reason = output.strip_suffix('\n').unwrap_or(output);
-            let line = LogLine::new(Level::Error, "Health check error").with("path", path);
+            let line = LogLine::error("Health check error").with("path", path);
             return vec![line.with("reason", reason).with("status-code", status)];
         }
         let refusal = self.refusal();

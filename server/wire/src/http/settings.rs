@@ -18,7 +18,7 @@ pub struct ClientSettings {
     pub access: Arc<Access>,
     /// The connection's certificate has a common name, and `--client-cert-auth` is on.
     pub has_common_name: bool,
-    /// See `Config::defect`.
+    /// See `Config::planted`.
     pub defect: Planted,
 }
 

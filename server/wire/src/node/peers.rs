@@ -21,7 +21,7 @@ use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers};
 use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::time::{Monotonic, Now};
 
 use self::databases::{Outgoing, Upload};
@@ -276,9 +276,9 @@ impl PeerConnections {
             PeerAction::Write { to, stream, message } => {
                 if !self.write_message(stream, &message, context.now.monotonic) {
                     let text = "dropped internal Raft message since sending buffer is full";
-                    let line = LogLine::new(Level::Warn, text)
+                    let line = LogLine::warn(text)
                         .with("message-type", format!("{:?}", message.kind()))
-                        .with("remote-peer-id", to.to_string());
+                        .with("remote-peer-id", to);
                     context.actions.push(NodeAction::LogLine(line));
                     self.peers.lost(to, true, more);
                 }
@@ -494,7 +494,7 @@ impl PeerConnections {
         input: &mut BytesMut,
     ) {
         if let Err(error) = self.process_input(context, number, input) {
-            let line = LogLine::new(Level::Warn, UNREADABLE).with("error", &*error);
+            let line = LogLine::warn(UNREADABLE).with("error", &*error);
             context.actions.push(NodeAction::LogLine(line));
             self.lost(context, number, &error);
         }

@@ -16,7 +16,7 @@ use detcd::member::work::{Job, Work, WorkId};
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::compare::TargetUnion;
 use detcd::proto::etcdserverpb::request_op::Request as Op;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::state::Command;
 use detcd::time::{Monotonic, Now};
 use jiff::Timestamp;
@@ -73,8 +73,8 @@ impl SlowLog {
         let began = began.expect("64 bits of nanoseconds are within its range");
         let remote = client.map_or("No remote client info.".to_owned(), |it| it.to_string());
         let (numbers, content) = statistics(&request, &call);
-        let mut line = LogLine::new(Level::Warn, "request stats")
-            .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string())
+        let mut line = LogLine::warn("request stats")
+            .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ"))
             .with("time spent", span(took))
             .with("remote", remote)
             .with("response type", call.method.path);
@@ -101,7 +101,7 @@ impl SlowLog {
     fn apply(&mut self, took: Duration, prefix: &str, request: String, response: Option<String>) {
         if took > self.apply_limit {
             self.applies += 1;
-            let line = LogLine::new(Level::Warn, "apply request took too long")
+            let line = LogLine::warn("apply request took too long")
                 .with("took", span(took))
                 .with("expected-duration", span(self.apply_limit))
                 .with("prefix", prefix)

@@ -14,7 +14,6 @@ const MESSAGE_MAX: u64 = 512 << 20;
 
 /// A peer sent a malformed or oversized message.
 #[derive(Debug, Error)]
-#[allow(missing_docs)]
 pub enum StreamError {
     #[error("rafthttp: error limit exceeded")]
     TooLarge,

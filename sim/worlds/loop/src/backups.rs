@@ -8,7 +8,7 @@ use detcd::backup::{self, BackupError, HashCheck, NamedPath, RestoreSettings};
 use detcd::config::{CompatVersion, Config};
 use detcd::member::io::Credentials;
 use detcd::planted::Planted;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detsim_hosts::backup::{Snapshot, disk_with, put_file};
@@ -147,7 +147,7 @@ impl LoopWorld {
         let result = tool(&disk, &mut lines);
         self.shared.testbed.kernel.end_io(host_of(index), 0);
         let error = result.as_ref().err().map(|exit| format!("Error: {}", exit.reason));
-        lines.extend(error.map(|text| LogLine::new(Level::Error, text)));
+        lines.extend(error.map(|text| LogLine::error(text)));
         lines.into_iter().for_each(|line| self.shared.log(index, line));
         self.processes[index] = Some(Process::Tool(result));
     }

@@ -35,7 +35,7 @@ mod tests {
     fn a_restart_keeps_earlier_lines_apart_and_a_long_log_counts_what_it_drops() {
         let mut log = HostLog::default();
         let write = |log: &mut HostLog, count: usize| {
-            (0..count).for_each(|_| log.write(Time::ZERO, LogLine::new(Level::Info, "line")));
+            (0..count).for_each(|_| log.write(Time::ZERO, LogLine::info("line")));
         };
         write(&mut log, LOG_LINES_MAX - 1);
         log.begin_process();

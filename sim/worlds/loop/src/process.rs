@@ -1,7 +1,7 @@
 //! Starts a host's process, hands it the kernel's events, and records how it ends.
 
 use detcd::config::{Config, flags};
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detsim_hosts::{Event, Task, address, client_address, host_of};
 use detsim_language::flags::host_name;
 use detsim_record::MemberIndex;
@@ -26,7 +26,7 @@ pub(super) fn parse(given: &[(String, String)]) -> Result<Config, (Exit, Vec<Log
         let mut lines = error.lines();
         if lines.is_empty() {
             // The process prints this bare, before it has a log.
-            lines.push(LogLine::new(Level::Fatal, &*error.text));
+            lines.push(LogLine::fatal(&*error.text));
         }
         (Exit { code: error.exit_code.into(), reason: error.text }, lines)
     })
@@ -96,7 +96,7 @@ impl LoopWorld {
         for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
             if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");
-                let line = LogLine::new(Level::Fatal, "discovery failed").with("error", &*reason);
+                let line = LogLine::fatal("discovery failed").with("error", &*reason);
                 return Err((Exit { code: 1, reason }, vec![line]));
             }
         }
@@ -146,7 +146,7 @@ impl LoopWorld {
 
     /// Ends a member that has panicked, or broken a rule that the world holds it to.
     pub(super) fn panicked(&mut self, index: MemberIndex, reason: String) {
-        self.shared.log(index, LogLine::new(Level::Fatal, format!("panic: {reason}")));
+        self.shared.log(index, LogLine::fatal(format!("panic: {reason}")));
         self.exit(index, Exit { code: PANICKED, reason });
     }
 

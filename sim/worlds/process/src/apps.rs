@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Seek};
-use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender};
 
 use detsim_client::app::{self, Output, Stream};

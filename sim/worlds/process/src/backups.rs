@@ -1,6 +1,6 @@
 //! Saved snapshots, and the real tools that read them: `etcdutl` or `detcdutl`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 

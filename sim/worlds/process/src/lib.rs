@@ -46,8 +46,8 @@ use detsim_record::{
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError, log};
 use detsim_world::{
-    Backups, Clients, Detail, Hosts, Launch, LoginScope, MemberStatus, RawResponse, Simulation,
-    World, WorldError, WorldEvent,
+    Backups, Clients, Detail, Hosts, Launch, LoginScope, MemberStatus, RawResponse, World,
+    WorldError, WorldEvent,
 };
 
 use self::address::{Addresses, MEMBERS_MAX};

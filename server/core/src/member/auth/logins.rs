@@ -16,7 +16,7 @@ use crate::member::part::facts::completed;
 use crate::member::part::waiters::{Answer, Login, ProposalWaiter, WorkWaiter};
 use crate::member::work::{Job, WorkResult};
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Command;
 use crate::time::{Monotonic, Now};
 
@@ -55,8 +55,8 @@ impl Logins {
         if let Err(error) = signed.touch(token, now.wall)
             && auth.is_enabled()
         {
-            let line = LogLine::new(Level::Warn, "failed to parse a JWT token");
-            out.log(line.with("error", error.to_string()));
+            let line = LogLine::warn("failed to parse a JWT token");
+            out.log(line.with("error", error));
         }
     }
 
@@ -121,8 +121,8 @@ impl Logins {
         out: &mut Outputs,
     ) -> Action {
         if !matches!(result, Ok(WorkResult::PasswordMatches(true))) {
-            let line = LogLine::new(Level::Info, "invalid password");
-            out.log(line.with("user-name", &*login.request.name));
+            let line = LogLine::info("invalid password");
+            out.log(line.with("user-name", &login.request.name));
             return refuse_login(&login, ApiError::AuthFailed, out);
         }
         let command = Command::Authenticate(pb::InternalAuthenticateRequest {
@@ -147,7 +147,7 @@ impl Logins {
         let revision = auth.revision();
         if answer.is_ok() && login.revision != revision {
             let text = "revision when password checked became stale; retrying";
-            out.log(LogLine::new(Level::Info, text));
+            out.log(LogLine::info(text));
             return log_in(login, auth, out);
         }
         let caller = Caller { user: login.request.name.clone(), revision };
@@ -218,8 +218,8 @@ pub fn log_in(mut login: Box<Login>, auth: &AuthStore, out: &mut Outputs) -> Act
 
 fn refuse_login(login: &Login, error: ApiError, out: &mut Outputs) -> Action {
     if error != ApiError::AuthNotEnabled {
-        let line = LogLine::new(Level::Warn, "invalid authentication was requested");
-        let line = line.with("user", &*login.request.name).with("error", error.text());
+        let line = LogLine::warn("invalid authentication was requested");
+        let line = line.with("user", &login.request.name).with("error", error.text());
         out.log(line);
     }
     Action::Reply(login.client, Err(error))

@@ -5,7 +5,7 @@ use super::resolve::{Comparison, Progress};
 use crate::id::{ClusterId, MemberId};
 use crate::membership::MemberInfo;
 use crate::membership::describe;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -110,26 +110,26 @@ pub(super) fn is_compatible(
     let mut is_met = false;
     for PeerVersion { member, cluster_version } in versions {
         let line = |text: &str| {
-            LogLine::new(Level::Warn, text)
-                .with("remote-member-id", member.to_string())
+            LogLine::warn(text)
+                .with("remote-member-id", member)
                 .with("remote-member-cluster-version", cluster_version.as_str())
         };
         let version = match Version::parse(cluster_version) {
             Ok(version) => version,
             Err(error) => {
                 let line = line("failed to parse cluster version of remote member");
-                lines.push(line.with("error", error.to_string()));
+                lines.push(line.with("error", error));
                 continue;
             }
         };
         if version < lowest {
             let line = line("cluster version of remote member is not compatible; too low");
-            lines.push(line.with("minimum-cluster-version-supported", lowest.to_string()));
+            lines.push(line.with("minimum-cluster-version-supported", lowest));
             return false;
         }
         if highest < version {
             let line = line("cluster version of remote member is not compatible; too high");
-            lines.push(line.with("maximum-cluster-version-supported", highest.to_string()));
+            lines.push(line.with("maximum-cluster-version-supported", highest));
             return false;
         }
         is_met = true;

@@ -60,7 +60,7 @@ pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refu
         config.wal_dir()
     );
     let message = "database is ahead of the raft log";
-    let line = LogLine::new(Level::Fatal, message).with("error", &*error);
+    let line = LogLine::fatal(message).with("error", &*error);
     Some(Refusal { line, stop: Stop { exit_code: 2, reason: format!("{message}: {error}") } })
 }
 
@@ -113,10 +113,10 @@ pub fn force_new_cluster(
     let mut lines = Vec::new();
     if let Some(at) = image.entries.iter().position(|entry| entry.index > commit) {
         lines.push(
-            LogLine::new(Level::Info, "discarding uncommitted WAL entries")
-                .with("entry-index", image.entries[at].index.to_string())
-                .with("commit-index-from-wal", commit.to_string())
-                .with("number-of-discarded-entries", (image.entries.len() - at).to_string()),
+            LogLine::info("discarding uncommitted WAL entries")
+                .with("entry-index", image.entries[at].index)
+                .with("commit-index-from-wal", commit)
+                .with("number-of-discarded-entries", image.entries.len() - at),
         );
         image.entries.truncate(at);
     }
@@ -156,8 +156,8 @@ pub fn force_new_cluster(
     lines.push(
         identity
             .line(Level::Info, "forcing restart member")
-            .with("wal-commit-index", commit_before.to_string())
-            .with("commit-index", image.hard_state.commit.to_string()),
+            .with("wal-commit-index", commit_before)
+            .with("commit-index", image.hard_state.commit),
     );
     Ok(Forced { image, appended, lines })
 }

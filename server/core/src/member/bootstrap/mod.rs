@@ -48,7 +48,7 @@ use crate::id::{CallId, MemberId};
 use crate::membership::MemberInfo;
 use crate::membership::{Identity, MembershipError};
 use crate::planted::Defect;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -127,7 +127,7 @@ impl Bootstrap {
             request_timeout: config.request_timeout(),
             advertised,
             initial: InitialCluster::default(),
-            token: match config.defect().is(Defect::BootNoToken) {
+            token: match config.planted.is(Defect::BootNoToken) {
                 true => String::new(),
                 false => config.initial_cluster_token.clone(),
             },
@@ -495,8 +495,8 @@ impl Bootstrap {
     fn fail(&mut self, reason: String, out: &mut Vec<Action>) {
         self.phase = Phase::Over;
         let line = match self.settings.compat {
-            CompatVersion::V3_5 => LogLine::new(Level::Warn, "failed to start etcd"),
-            _ => LogLine::new(Level::Error, "bootstrap failed"),
+            CompatVersion::V3_5 => LogLine::warn("failed to start etcd"),
+            _ => LogLine::error("bootstrap failed"),
         };
         out.push(Action::Log(line.with("error", reason.as_str())));
         fatal(reason, out);
@@ -523,7 +523,7 @@ fn restarted(config: &Config, metadata: &[u8], out: &mut Vec<Action>) {
     if config.discovers() {
         let text = "discovery token is ignored since cluster already initialized; \
                     valid logs are found";
-        let line = LogLine::new(Level::Warn, text).with("wal-dir", config.wal_dir());
+        let line = LogLine::warn(text).with("wal-dir", config.wal_dir());
         out.push(Action::Log(line));
     }
     out.push(match restart(metadata) {
@@ -540,15 +540,15 @@ fn finish_new(founding: Founding, out: &mut Vec<Action>) {
 }
 
 fn starting_line(identity: Identity, out: &mut Vec<Action>) {
-    let line = LogLine::new(Level::Info, "starting local member")
-        .with("local-member-id", identity.member.to_string())
-        .with("cluster-id", identity.cluster.to_string());
+    let line = LogLine::info("starting local member")
+        .with("local-member-id", identity.member)
+        .with("cluster-id", identity.cluster);
     out.push(Action::Log(line));
 }
 
 /// Fails with the line that etcd logs for any startup error; its message is historical.
 fn fatal(reason: String, out: &mut Vec<Action>) {
-    let line = LogLine::new(Level::Fatal, "discovery failed").with("error", reason.as_str());
+    let line = LogLine::fatal("discovery failed").with("error", reason.as_str());
     out.push(Action::Log(line));
     out.push(Action::Failed(Stop { exit_code: 1, reason }));
 }

@@ -179,7 +179,7 @@ fn address(host: &str, port: &str, resolution: Resolution) -> Result<String, Str
 }
 
 fn line(level: Level, text: &str, url: &Url) -> LogLine {
-    LogLine::new(level, text).with("url", url.to_string()).with("host", url.host.as_str())
+    LogLine::new(level, text).with("url", url).with("host", &url.host)
 }
 
 fn failure(text: &str, url: &Url, error: &str) -> LogLine {

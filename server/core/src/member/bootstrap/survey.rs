@@ -4,7 +4,7 @@
 use crate::id::{CallId, MemberId};
 use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::membership::MemberInfo;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 
 /// A request in flight.
@@ -32,7 +32,7 @@ impl InFlight {
             Err(PeerCallError::Unreachable(error)) => ("failed to get cluster response", error),
             other => ("failed to unmarshal cluster response", unreadable(other)),
         };
-        LogLine::new(Level::Warn, text).with("address", self.address()).with("error", error)
+        LogLine::warn(text).with("address", self.address()).with("error", error)
     }
 }
 
@@ -65,8 +65,8 @@ impl PeerPoll {
                 return Some(url.clone());
             }
             lines.push(
-                LogLine::new(Level::Warn, unheard)
-                    .with("remote-member-id", member.id.to_string())
+                LogLine::warn(unheard)
+                    .with("remote-member-id", member.id)
                     .with("error", std::mem::take(&mut self.last_error)),
             );
             self.next_member();
@@ -92,9 +92,9 @@ impl PeerPoll {
         };
         self.last_error.clone_from(&error);
         self.url += 1;
-        LogLine::new(Level::Warn, text)
+        LogLine::warn(text)
             .with("address", in_flight.address())
-            .with("remote-member-id", member.to_string())
+            .with("remote-member-id", member)
             .with("error", error)
     }
 }

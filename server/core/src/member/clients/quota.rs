@@ -32,14 +32,13 @@ pub fn lines(config: &Config) -> Vec<LogLine> {
         let given = config.quota_backend_bytes.to_string();
         return vec![line(Level::Info, "disabled backend quota").with("quota-size-bytes", given)];
     };
-    let sized = |line: LogLine| {
-        line.with("quota-size-bytes", bytes.to_string()).with("quota-size", size(bytes))
-    };
+    let sized =
+        |line: LogLine| line.with("quota-size-bytes", bytes).with("quota-size", size(bytes));
     let mut lines = Vec::new();
     if bytes > MAX_BYTES {
         lines.push(
             sized(line(Level::Warn, "quota exceeds the maximum value"))
-                .with("quota-maximum-size-bytes", MAX_BYTES.to_string())
+                .with("quota-maximum-size-bytes", MAX_BYTES)
                 .with("quota-maximum-size", size(MAX_BYTES)),
         );
     }
@@ -71,14 +70,14 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
 /// Whether `cost` more bytes fit within the quota.
 pub fn has_space(cost: u64, config: &Config, database: &DatabaseQueue) -> bool {
     let fits = |limit| database.size().total_bytes.saturating_add(cost) < limit;
-    cost == 0 || config.defect().is(Defect::QuotaIgnored) || limit(config).is_none_or(fits)
+    cost == 0 || config.planted.is(Defect::QuotaIgnored) || limit(config).is_none_or(fits)
 }
 
 /// The log line for an applied entry that exceeded the quota.
 pub fn exceeded_line(config: &Config) -> LogLine {
     let bytes = limit(config).unwrap_or_default();
-    LogLine::new(Level::Warn, "message exceeded backend quota; raising alarm")
-        .with("quota-size-bytes", bytes.to_string())
+    LogLine::warn("message exceeded backend quota; raising alarm")
+        .with("quota-size-bytes", bytes)
         .with("quota-size", size(bytes))
         .with("error", "etcdserver: no space")
 }

@@ -5,7 +5,7 @@ use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::io::{DialRefusal, PeerHeader};
 use crate::membership::Identity;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::version::Version;
 
 /// The side that is dialed.
@@ -76,13 +76,11 @@ pub fn refusal_line(
     header: &PeerHeader,
     refusal: DialRefusal,
 ) -> Option<LogLine> {
-    let warn = |text| {
-        LogLine::new(Level::Warn, text).with("local-member-id", local.identity.member.to_string())
-    };
+    let warn = |text| LogLine::warn(text).with("local-member-id", local.identity.member);
     let stream = |text| {
         warn(text)
-            .with("remote-peer-id-stream-handler", local.identity.member.to_string())
-            .with("remote-peer-id-from", header.from.to_string())
+            .with("remote-peer-id-stream-handler", local.identity.member)
+            .with("remote-peer-id-from", header.from)
     };
     let cluster = local.identity.cluster.to_string();
     let versions = |text| {
@@ -90,9 +88,9 @@ pub fn refusal_line(
             .with("local-member-cluster-id", cluster.clone())
             .with("local-member-server-version", local.compat.server_version())
             .with("local-member-server-minimum-cluster-version", "3.0.0")
-            .with("remote-peer-server-name", header.from.to_string())
-            .with("remote-peer-server-version", header.version.as_str())
-            .with("remote-peer-server-minimum-cluster-version", header.min_cluster_version.as_str())
+            .with("remote-peer-server-name", header.from)
+            .with("remote-peer-server-version", &header.version)
+            .with("remote-peer-server-minimum-cluster-version", &header.min_cluster_version)
     };
     Some(match refusal {
         DialRefusal::IncompatibleVersion => {
@@ -104,8 +102,9 @@ pub fn refusal_line(
             let error = format!("{who} version is too low: remote[{from}]={remote}, local={own}");
             versions("failed version compatibility check").with("error", error)
         }
-        DialRefusal::ClusterIdMismatch => versions("request cluster ID mismatch")
-            .with("remote-peer-cluster-id", header.cluster.to_string()),
+        DialRefusal::ClusterIdMismatch => {
+            versions("request cluster ID mismatch").with("remote-peer-cluster-id", header.cluster)
+        }
         DialRefusal::Removed => stream("rejected stream from remote peer because it was removed"),
         DialRefusal::SenderNotFound => {
             stream("failed to find remote peer in cluster").with("cluster-id", cluster)
@@ -125,23 +124,19 @@ pub fn refused_line(identity: Identity, peer: MemberId, refusal: DialRefusal) ->
     let local = identity.member.to_string();
     match refusal {
         DialRefusal::IncompatibleVersion => Some(
-            LogLine::new(
-                Level::Warn,
+            LogLine::warn(
                 "request sent was ignored by remote peer due to server version incompatibility",
             )
             .with("local-member-id", local)
-            .with("remote-peer-id", peer.to_string())
+            .with("remote-peer-id", peer)
             .with("error", "incompatible version"),
         ),
         DialRefusal::ClusterIdMismatch => Some(
-            LogLine::new(
-                Level::Warn,
-                "request sent was ignored by remote peer due to cluster ID mismatch",
-            )
-            .with("remote-peer-id", peer.to_string())
-            .with("local-member-id", local)
-            .with("local-member-cluster-id", identity.cluster.to_string())
-            .with("error", "cluster ID mismatch"),
+            LogLine::warn("request sent was ignored by remote peer due to cluster ID mismatch")
+                .with("remote-peer-id", peer)
+                .with("local-member-id", local)
+                .with("local-member-cluster-id", identity.cluster)
+                .with("error", "cluster ID mismatch"),
         ),
         DialRefusal::Removed
         | DialRefusal::SenderNotFound

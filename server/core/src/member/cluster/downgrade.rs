@@ -21,7 +21,7 @@ use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{Downgrade, Membership};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Command;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -114,25 +114,24 @@ impl DowngradeMonitor {
                 Err(error) => {
                     let text = "failed to parse server version of the remote member";
                     out.log(
-                        LogLine::new(Level::Warn, text)
-                            .with("remote-member-id", member.to_string())
+                        LogLine::warn(text)
+                            .with("remote-member-id", member)
                             .with("remote-member-version", server)
-                            .with("error", error.to_string()),
+                            .with("error", error),
                     );
                     return None;
                 }
             };
             if version != target_version {
-                let line = LogLine::new(Level::Warn, "remotes server has mismatching etcd version")
-                    .with("remote-member-id", member.to_string())
-                    .with("current-server-version", version.to_string())
-                    .with("target-version", target_version.to_string());
+                let line = LogLine::warn("remotes server has mismatching etcd version")
+                    .with("remote-member-id", member)
+                    .with("current-server-version", version)
+                    .with("target-version", target_version);
                 out.log(line);
                 return None;
             }
         }
-        let line = LogLine::new(Level::Info, "the cluster has been downgraded")
-            .with("cluster-version", target);
+        let line = LogLine::info("the cluster has been downgraded").with("cluster-version", target);
         out.log(line);
         Some(Action::Read(ReadWaiter::Downgrade(PendingDowngrade::Cancel(None))))
     }
@@ -196,7 +195,7 @@ pub fn failed(
         PendingDowngrade::Enable(id, _) => Some(Action::Reply(id, Err(rejected(error, out)))),
         PendingDowngrade::Cancel(Some(id)) if !is_lenient => Some(Action::Reply(id, Err(error))),
         PendingDowngrade::Cancel(_) => {
-            out.log(LogLine::new(Level::Warn, CANCEL_FAILED).with("error", error.text()));
+            out.log(LogLine::warn(CANCEL_FAILED).with("error", error.text()));
             succeeded(pending, facts, membership)
         }
     }
@@ -247,6 +246,6 @@ fn target(text: &str) -> Result<Version, ApiError> {
 
 fn rejected(error: ApiError, out: &mut Outputs) -> ApiError {
     let text = "reject downgrade request";
-    out.log(LogLine::new(Level::Warn, text).with("error", error.text()));
+    out.log(LogLine::warn(text).with("error", error.text()));
     error
 }

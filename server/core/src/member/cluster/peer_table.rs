@@ -9,7 +9,7 @@ use crate::id::{CallId, MemberId};
 use crate::member::io::{DialRefusal, Output, Outputs, PeerChange, PeerHeader};
 use crate::member::part::Facts;
 use crate::membership::{MemberChange, Membership};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 
 /// The other members known to the transport.
@@ -51,7 +51,7 @@ impl PeerTable {
         if self.active_since.remove(&peer).is_some() {
             *self.disconnects.entry(peer).or_default() += 1;
             let text = "peer became inactive (message send to peer failed)";
-            out.log(LogLine::new(Level::Warn, text).with("peer-id", peer.to_string()));
+            out.log(LogLine::warn(text).with("peer-id", peer));
         }
     }
 

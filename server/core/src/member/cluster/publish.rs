@@ -13,7 +13,7 @@ use crate::member::part::waiters::ProposalWaiter;
 use crate::member::part::{Action, Facts};
 use crate::membership::Membership;
 use crate::proto::{etcdserverpb as pb, v2pb};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Command;
 use crate::time::Monotonic;
 
@@ -52,9 +52,9 @@ impl Publish {
 
     pub fn published(&mut self, facts: &Facts, out: &mut Outputs) {
         out.log(
-            LogLine::new(Level::Info, "published local member to cluster through raft")
-                .with("local-member-id", facts.id().to_string())
-                .with("cluster-id", facts.identity.cluster.to_string()),
+            LogLine::info("published local member to cluster through raft")
+                .with("local-member-id", facts.id())
+                .with("cluster-id", facts.identity.cluster),
         );
         self.is_done = true;
     }
@@ -65,7 +65,7 @@ impl Publish {
         let has_version = membership.cluster_version().is_some();
         if !self.is_ready && self.is_done && has_version {
             self.is_ready = true;
-            out.log(LogLine::new(Level::Info, "ready to serve client requests"));
+            out.log(LogLine::info("ready to serve client requests"));
             out.push(Output::Ready);
         }
     }
@@ -73,8 +73,8 @@ impl Publish {
     pub fn failed(&mut self, error: ApiError, facts: &Facts, config: &Config, out: &mut Outputs) {
         assert!(self.retry_at.is_none(), "one publication is in flight at a time");
         out.log(
-            LogLine::new(Level::Warn, "failed to publish local member to cluster through raft")
-                .with("local-member-id", facts.id().to_string())
+            LogLine::warn("failed to publish local member to cluster through raft")
+                .with("local-member-id", facts.id())
                 .with("error", error.text()),
         );
         // etcd retries at once, but an immediate refusal would repeat until raft makes progress.

@@ -13,7 +13,7 @@ use crate::membership::{
 };
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::{Now, Wall};
 
 /// A read-only view that turns requests for changes of membership into proposals, or refuses them.
@@ -34,7 +34,7 @@ impl Reconfigure<'_> {
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let peer_urls = parse_urls(&request.peer_ur_ls)?;
-        let salt = match self.config.defect().is(Defect::MemberIdReuse) {
+        let salt = match self.config.planted.is(Defect::MemberIdReuse) {
             true => Wall::default(),
             false => self.now.wall,
         };
@@ -47,7 +47,7 @@ impl Reconfigure<'_> {
         if self.config.strict_reconfig_check {
             let refusal = self.membership.may_add(&member, self.identity, self.connectivity());
             refused(refusal, out)?;
-            if self.config.defect().is(Defect::MemberQuorumMath) && !self.reaches_all_voters() {
+            if self.config.planted.is(Defect::MemberQuorumMath) && !self.reaches_all_voters() {
                 return Err(ApiError::Unhealthy);
             }
         }
@@ -96,7 +96,7 @@ impl Reconfigure<'_> {
         }
         let leader_match = matched(self.identity.member).unwrap_or_default();
         let mut learner_match = matched(member).unwrap_or_default();
-        if self.config.defect().is(Defect::MemberPromoteUnstarted) && learner_match == 0 {
+        if self.config.planted.is(Defect::MemberPromoteUnstarted) && learner_match == 0 {
             learner_match = leader_match;
         }
         if !learner_is_ready(learner_match, leader_match) {
@@ -184,7 +184,7 @@ pub fn configuration_line(own: MemberId, voters: &[MemberId], learners: &[Member
     if !learners.is_empty() {
         text += &format!(" learners=({})", list(learners).join(" "));
     }
-    LogLine::new(Level::Info, text)
+    LogLine::info(text)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::config::CompatVersion;
 use crate::member::io::Outputs;
 use crate::member::part::Facts;
 use crate::membership::Membership;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::BucketChange;
 use crate::storage::schema;
 use crate::time::Monotonic;
@@ -84,16 +84,14 @@ impl StorageVersion {
         };
         let text = "cluster version differs from storage version.";
         out.log(
-            LogLine::new(Level::Info, text)
-                .with("cluster-version", target.to_string())
-                .with("storage-version", stored.to_string()),
+            LogLine::info(text).with("cluster-version", &target).with("storage-version", &stored),
         );
         if target < stored
             && let Some(error) = schema::refusal(&target, log_version())
         {
             out.log(
-                LogLine::new(Level::Error, "failed to update storage version")
-                    .with("cluster-version", target.to_string())
+                LogLine::error("failed to update storage version")
+                    .with("cluster-version", &target)
                     .with("error", error),
             );
             self.next_at = Some(facts.now.after(INTERVAL));
@@ -102,8 +100,8 @@ impl StorageVersion {
         let mut rows = Vec::new();
         for (step, change) in schema::migration(&stored, &target) {
             rows.push(change);
-            let line = LogLine::new(Level::Info, "updated storage version");
-            out.log(line.with("new-storage-version", step.to_string()));
+            let line = LogLine::info("updated storage version");
+            out.log(line.with("new-storage-version", step));
         }
         self.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
         assert!(self.target(term, facts, membership).is_none(), "a migration reaches its target");
@@ -117,7 +115,7 @@ impl StorageVersion {
 
 /// Logs that this member can be restarted with the target version.
 pub fn ready_to_downgrade(target: &str, compat: CompatVersion, out: &mut Outputs) {
-    let line = LogLine::new(Level::Info, "The server is ready to downgrade")
+    let line = LogLine::info("The server is ready to downgrade")
         .with("target-version", target)
         .with("server-version", compat.server_version());
     out.log(line);

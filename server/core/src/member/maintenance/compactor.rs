@@ -133,11 +133,9 @@ impl Compactor {
 
     fn line(&self, level: Level, how: &str, revision: i64) -> LogLine {
         let line = LogLine::new(level, format!("{how} auto {} compaction", self.name()));
-        let line = line.with("revision", revision.to_string());
+        let line = line.with("revision", revision);
         match self.mode {
-            AutoCompaction::Revisions(kept) => {
-                line.with("revision-compaction-retention", kept.to_string())
-            }
+            AutoCompaction::Revisions(kept) => line.with("revision-compaction-retention", kept),
             AutoCompaction::Periodic(period) => line.with("compact-period", span(period)),
             AutoCompaction::Off => line,
         }

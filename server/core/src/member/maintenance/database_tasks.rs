@@ -47,7 +47,7 @@ impl DatabaseTasks {
     /// Begins a task for a client.
     pub fn start(&mut self, request: RequestId, task: DatabaseTask, out: &mut Outputs) -> Action {
         if task == DatabaseTask::Defragment {
-            out.log(LogLine::new(Level::Info, "starting defragment"));
+            out.log(LogLine::info("starting defragment"));
             if self.stops_grpc {
                 let line = health_line(Level::Warn, "NOT_SERVING");
                 out.log(line.with("reason", "defrag is active"));
@@ -71,7 +71,7 @@ impl DatabaseTasks {
         let result = match answer {
             DatabaseAnswer::Defragmented(_) => {
                 assert_eq!(task, DatabaseTask::Defragment, "an answer is of its task's kind");
-                out.log(LogLine::new(Level::Info, "finished defragment"));
+                out.log(LogLine::info("finished defragment"));
                 Ok(Response::Defragment(pb::DefragmentResponse::default()))
             }
             DatabaseAnswer::Hash(hash) => {
@@ -84,7 +84,7 @@ impl DatabaseTasks {
                     DatabaseTask::Defragment => "failed to defragment",
                     DatabaseTask::Hash => "failed to hash the whole database",
                 };
-                out.log(LogLine::new(Level::Warn, text).with("error", &*error));
+                out.log(LogLine::warn(text).with("error", &*error));
                 Err(CallError::Disk(error))
             }
         };

@@ -12,7 +12,7 @@ use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::part::Action;
 use crate::proto::etcdserverpb::SnapshotResponse;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::{PinId, SnapshotTask};
 
 /// A snapshot for a client.
@@ -92,7 +92,7 @@ impl Exports {
         let chunk = match chunk {
             Ok(chunk) => chunk,
             Err(error) => {
-                let line = LogLine::new(Level::Warn, "failed to send database snapshot to client");
+                let line = LogLine::warn("failed to send database snapshot to client");
                 out.log(line.with("error", &*error));
                 return Some(Action::EndStream(stream, Err(CallError::Disk(error))));
             }
@@ -100,18 +100,17 @@ impl Exports {
         let bytes = chunk.blob.len() as u64;
         let total = export.bytes.map_or(bytes + chunk.remaining_bytes, |(total, _)| total);
         let is_hash = export.bytes.is_some_and(|(_, left)| left == 0);
-        let response =
-            |text: &str| LogLine::new(Level::Info, text).with("total-bytes", total.to_string());
+        let response = |text: &str| LogLine::info(text).with("total-bytes", total);
         let versioned = |line: LogLine| match compat {
             CompatVersion::V3_5 => line,
-            _ => line.with("storage-version", &*chunk.version),
+            _ => line.with("storage-version", &chunk.version),
         };
         if export.bytes.is_none() {
             let line = versioned(response("sending database snapshot to client"));
             out.log(line);
         } else if is_hash {
             let line = response("sending database sha256 checksum to client");
-            out.log(line.with("checksum-size", bytes.to_string()));
+            out.log(line.with("checksum-size", bytes));
             out.log(versioned(response("successfully sent database snapshot to client")));
         }
         export.bytes = Some((total, chunk.remaining_bytes));

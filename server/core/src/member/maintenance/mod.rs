@@ -19,7 +19,7 @@ use self::transfer::Transfers;
 use super::io::{Output, Outputs};
 use crate::config::Config;
 use crate::membership::Identity;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::Recovered;
 use crate::storage::database::SnapshotTask;
 use crate::time::Monotonic;
@@ -80,10 +80,10 @@ impl Maintenance {
             (&wal_dir, "wal", max_wals),
         ];
         for (dir, suffix, max) in purged.into_iter().filter(|(_, _, max)| *max > 0) {
-            let line = LogLine::new(Level::Info, "started to purge file")
+            let line = LogLine::info("started to purge file")
                 .with("dir", &**dir)
                 .with("suffix", suffix)
-                .with("max", max.to_string())
+                .with("max", max)
                 .with("interval", format!("{}s", PURGE_INTERVAL.as_secs()));
             out.log(line);
         }

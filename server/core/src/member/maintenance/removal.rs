@@ -11,7 +11,7 @@ use crate::member::io::{Note, Output, Outputs};
 use crate::member::part::{Action, Facts};
 use crate::member::work::SLICE_BUDGET;
 use crate::mvcc::Store;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::DatabaseSize;
 use crate::time::Monotonic;
 
@@ -64,8 +64,8 @@ impl Removal {
     pub fn begin(&mut self, store: &Store, now: Monotonic, out: &mut Outputs) {
         let revision = store.compact_revision();
         self.begun.push_back((revision, now));
-        let line = LogLine::new(Level::Info, "compact tree index");
-        out.log(line.with("revision", revision.to_string()));
+        let line = LogLine::info("compact tree index");
+        out.log(line.with("revision", revision));
     }
 
     /// Logs the compactions that the last batch has finished. One that was resumed has no hash.
@@ -82,26 +82,26 @@ impl Removal {
         {
             let took = facts.now.since(began);
             let hash = store.compaction_hashes().iter().find(|it| it.revision == revision);
-            let mut line = LogLine::new(Level::Info, "finished scheduled compaction")
-                .with("compact-revision", revision.to_string())
+            let mut line = LogLine::info("finished scheduled compaction")
+                .with("compact-revision", revision)
                 .with("took", span(took));
             let removed = store.counts.compacted;
             let keys = removed - std::mem::replace(&mut self.removed, removed);
             if facts.compat >= CompatVersion::V3_7 {
-                line = line.with("number-of-keys-compacted", keys.to_string());
+                line = line.with("number-of-keys-compacted", keys);
             }
             line.fields.extend(hash.map(|it| ("hash", it.hash.to_string())));
             let line = line
-                .with("current-db-size-bytes", database.total_bytes.to_string())
+                .with("current-db-size-bytes", database.total_bytes)
                 .with("current-db-size", size(database.total_bytes))
-                .with("current-db-size-in-use-bytes", database.in_use_bytes.to_string())
+                .with("current-db-size-in-use-bytes", database.in_use_bytes)
                 .with("current-db-size-in-use", size(database.in_use_bytes));
             out.log(line);
             out.extend_lines(hash.map(|hash| {
-                LogLine::new(Level::Info, "storing new hash")
-                    .with("hash", hash.hash.to_string())
-                    .with("revision", revision.to_string())
-                    .with("compact-revision", hash.compact_revision.to_string())
+                LogLine::info("storing new hash")
+                    .with("hash", hash.hash)
+                    .with("revision", revision)
+                    .with("compact-revision", hash.compact_revision)
             }));
             out.push(Output::Note(Note::Compacted(took)));
         }
@@ -126,8 +126,8 @@ impl Removal {
     pub fn adopt(&mut self, store: &Store, now: Monotonic, out: &mut Outputs) -> Vec<Action> {
         self.begun.clear();
         let Some(revision) = store.compacting() else { return self.answer_all(Ok(())) };
-        let line = LogLine::new(Level::Info, "resume scheduled compaction");
-        out.log(line.with("scheduled-compact-revision", revision.to_string()));
+        let line = LogLine::info("resume scheduled compaction");
+        out.log(line.with("scheduled-compact-revision", revision));
         self.begin(store, now, out);
         Vec::new()
     }

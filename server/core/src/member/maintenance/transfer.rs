@@ -10,7 +10,7 @@ use crate::member::part::{Action, Facts};
 use crate::membership::Membership;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 
 #[derive(Debug)]
@@ -46,10 +46,10 @@ impl Transfers {
         out: &mut Outputs,
     ) {
         assert!(facts.is_leader, "only the leader transfers leadership");
-        let line = LogLine::new(Level::Info, "leadership transfer starting")
-            .with("local-member-id", facts.id().to_string())
-            .with("current-leader-member-id", facts.id().to_string());
-        out.log(line.with("transferee-member-id", to.to_string()));
+        let line = LogLine::info("leadership transfer starting")
+            .with("local-member-id", facts.id())
+            .with("current-leader-member-id", facts.id());
+        out.log(line.with("transferee-member-id", to));
         let until = facts.now.after(facts.request_timeout);
         self.0.push(Transfer { request, to, began: facts.now, until });
     }
@@ -66,10 +66,10 @@ impl Transfers {
         for transfer in self.0.extract_if(.., |it| leader == Some(it.to) || facts.now >= it.until) {
             let result = if leader == Some(transfer.to) {
                 let took = quote::span(facts.now.since(transfer.began));
-                let line = LogLine::new(Level::Info, "leadership transfer finished")
-                    .with("local-member-id", facts.id().to_string())
-                    .with("old-leader-member-id", facts.id().to_string())
-                    .with("new-leader-member-id", transfer.to.to_string());
+                let line = LogLine::info("leadership transfer finished")
+                    .with("local-member-id", facts.id())
+                    .with("old-leader-member-id", facts.id())
+                    .with("new-leader-member-id", transfer.to);
                 actions.push(Action::Emit(Output::LogLine(line.with("took", took))));
                 Ok(Response::MoveLeader(pb::MoveLeaderResponse::default()))
             } else {
@@ -87,7 +87,7 @@ impl Transfers {
 
 /// The line for a transfer that no client waits for.
 fn failure(error: &ApiError) -> Output {
-    let line = LogLine::new(Level::Warn, "leadership transfer failed");
+    let line = LogLine::warn("leadership transfer failed");
     Output::LogLine(line.with("error", error.text()))
 }
 
@@ -118,7 +118,7 @@ pub fn successor(
             true => "skipped leadership transfer for single voting member cluster",
             false => "skipped leadership transfer; local server is not leader",
         };
-        out.log(LogLine::new(Level::Info, text));
+        out.log(LogLine::info(text));
         return None;
     }
     let may_be_learner = facts.defect.is(Defect::RaftTransferLearner);

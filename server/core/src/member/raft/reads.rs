@@ -13,7 +13,7 @@ use super::linger::Linger;
 use crate::api::ApiError;
 use crate::member::io::{Output, Outputs};
 use crate::planted::{Defect, Planted, Stash};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::{Monotonic, Wall};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -140,8 +140,7 @@ impl<W> Reads<W> {
             }
             _ => {
                 self.slow += 1;
-                out.push(Output::LogLine(LogLine::new(
-                    Level::Warn,
+                out.push(Output::LogLine(LogLine::warn(
                     "ignored out-of-date read index response; local node read indexes queueing up \
                      and waiting to be in sync with leader",
                 )));
@@ -211,8 +210,7 @@ impl<W> Reads<W> {
             return Vec::new();
         }
         if now >= round.fails_at {
-            out.push(Output::LogLine(LogLine::new(
-                Level::Warn,
+            out.push(Output::LogLine(LogLine::warn(
                 "timed out waiting for read index response (local node might have slow network)",
             )));
             return self.fail(ApiError::Timeout, now);
@@ -222,8 +220,7 @@ impl<W> Reads<W> {
             if self.defect.is(Defect::ReadNoResend) {
                 return Vec::new();
             }
-            out.push(Output::LogLine(LogLine::new(
-                Level::Warn,
+            out.push(Output::LogLine(LogLine::warn(
                 "waiting for ReadIndex response took too long, retrying",
             )));
             return vec![ReadAction::Ask];

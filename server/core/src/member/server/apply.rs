@@ -30,7 +30,7 @@ use crate::member::work::{Job, SLICE_BUDGET, WorkResult};
 use crate::membership::MemberChange;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::{Applied, Applier, Command, Consequence, Prepared, Proposal};
 use crate::storage::snap::V2Data;
 use crate::stored::Pins;
@@ -81,7 +81,7 @@ impl Server {
         self.applied.advance(entry);
         self.persistence.record_rows(&mut self.state);
         let have_users_changed = self.state.auth.revision() != users_before;
-        let is_uncounted = self.config.defect().is(Defect::AuthNoCi) && have_users_changed;
+        let is_uncounted = self.config.planted.is(Defect::AuthNoCi) && have_users_changed;
         if !is_uncounted {
             self.persistence.advance(entry.index, entry.term);
         }
@@ -124,7 +124,7 @@ impl Server {
         let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
             let text = "first commit in current term: resending ReadIndex request";
-            out.log(LogLine::new(Level::Info, text));
+            out.log(LogLine::info(text));
         }
         self.read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
@@ -153,7 +153,7 @@ impl Server {
         let Some(_pins) = self.pin_or_fork(&command, &caller, is_awaited, now, out) else { return };
         let waiter =
             if is_unanswered { None } else { self.waiting.proposals.take(id, &entry.data) };
-        if self.config.defect().is(Defect::ApplySkipRangeRemote)
+        if self.config.planted.is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
             && let Command::Txn(txn) = &mut command
         {
@@ -209,8 +209,8 @@ impl Server {
         match data.check("a new raft entry", self.config.v2_data_policy()) {
             Ok(line) => out.extend_lines(line),
             Err(error) => {
-                let line = LogLine::new(Level::Fatal, "illegal v2store content");
-                out.log(line.with("error", error.to_string()));
+                let line = LogLine::fatal("illegal v2store content");
+                out.log(line.with("error", error));
                 self.ending.stop(1, "illegal v2store content");
             }
         }
@@ -288,7 +288,7 @@ impl Server {
             Consequence::LoggedIn { token, user } => self.logins.add(token, user, now),
             Consequence::LoggedOut(LoggedOut::All) => self.logins.log_out_all(),
             Consequence::LoggedOut(LoggedOut::User(_))
-                if self.config.defect().is(Defect::AuthTokensKept) => {}
+                if self.config.planted.is(Defect::AuthTokensKept) => {}
             Consequence::LoggedOut(LoggedOut::User(user)) => {
                 self.logins.log_out(&user, self.state.auth.revision());
             }
@@ -357,13 +357,13 @@ impl Server {
             Err(error) => return self.panic(error.to_string()),
         };
         let waiter = self.waiting.proposals.take(entry.id(), data);
-        if self.config.defect().is(Defect::MemberIdReuse) {
+        if self.config.planted.is(Defect::MemberIdReuse) {
             self.state.membership.readmit(change.id());
         }
         if let Err(error) = self.state.membership.validate(&change, self.config.max_learners) {
-            let line = LogLine::new(Level::Error, "Validation on configuration change failed")
+            let line = LogLine::error("Validation on configuration change failed")
                 .with("shouldApplyV3", "true")
-                .with("error", error.to_string());
+                .with("error", error);
             out.log(line);
             if let Some(waiter) = waiter {
                 self.fail(waiter, error.api(), now, out);
@@ -376,14 +376,14 @@ impl Server {
         let (voters, learners) = self.consensus.configuration();
         let index = self.applied.next_index();
         out.log(configuration_line(self.id(), &voters, &learners));
-        let line = LogLine::new(Level::Info, "applied a configuration change through raft")
-            .with("local-member-id", self.id().to_string())
+        let line = LogLine::info("applied a configuration change through raft")
+            .with("local-member-id", self.id())
             .with("raft-conf-change", entry.r#type().as_str_name())
-            .with("raft-conf-change-node-id", MemberId(entry.node_id()).to_string());
+            .with("raft-conf-change-node-id", MemberId(entry.node_id()));
         out.log(line);
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.cluster.peers.follow(self.id(), &change, out);
-        let is_unlisted = self.config.defect().is(Defect::MemberPromoteUnlisted)
+        let is_unlisted = self.config.planted.is(Defect::MemberPromoteUnlisted)
             && matches!(change, MemberChange::Promote(_));
         if !is_unlisted {
             let line = self.state.change_members(change.clone(), self.identity);

@@ -275,7 +275,7 @@ impl Server {
             return self.check_predecessor(client, now, out);
         }
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
-        let skips = contender.behind.is_some() && self.config.defect().is(Defect::LockSkipsOlder);
+        let skips = contender.behind.is_some() && self.config.planted.is(Defect::LockSkipsOlder);
         match before.filter(|_| !skips) {
             Some(KeyValue { key, .. }) => {
                 (contender.behind, contender.is_delayed) = (Some(key.clone()), true);

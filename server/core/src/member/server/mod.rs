@@ -56,7 +56,7 @@ use crate::message::SnapshotMark;
 use crate::mvcc::{Store, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 use crate::state::{Command, Forked, Proposal, Recovered, State};
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{EntryKind, HardState, LogEntry};
@@ -114,7 +114,7 @@ impl Waiting {
             pending_requests: PendingRequests::default(),
             token_waiters: TokenWaiters::new(timeout),
             proposals: Proposals::new(timeout),
-            reads: Reads::new(timeout, config.thrifty_reads.then(Linger::default), config.defect()),
+            reads: Reads::new(timeout, config.thrifty_reads.then(Linger::default), config.planted),
             range_streams: RangeStreams::default(),
             work: PendingWork::new(),
         }
@@ -221,14 +221,14 @@ impl Server {
             && let Err(error) = recovered.membership().check_learners(config.max_learners, 0)
         {
             let reason = error.to_string();
-            out.log(LogLine::new(Level::Fatal, "discovery failed").with("error", &*reason));
+            out.log(LogLine::fatal("discovery failed").with("error", &*reason));
             return Err(Stop { exit_code: 1, reason });
         }
         let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
         let consistent = (recovered.mark.index, recovered.mark.term);
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
-        let repeats_ids = config.defect().is(Defect::LeaseIdsRepeat);
+        let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
         let ids_since = if repeats_ids { Wall::default() } else { now.wall };
         let mut running = Server {
             identity: start.identity,
@@ -589,7 +589,7 @@ impl Server {
     fn leadership(&mut self, now: Now, out: &mut Outputs) {
         let leader = self.consensus.leader();
         let is_leader = self.consensus.is_leader();
-        let is_primary_still = self.config.defect().is(Defect::LeaseCkptAfterDemote);
+        let is_primary_still = self.config.planted.is(Defect::LeaseCkptAfterDemote);
         if self.leadership.set_leading(is_leader) && !is_primary_still {
             self.state.lessor.demote();
         }
@@ -597,7 +597,7 @@ impl Server {
             return;
         }
         if leader.is_some() {
-            if self.config.defect().is(Defect::LeaseStaleRevoke) && !is_leader {
+            if self.config.planted.is(Defect::LeaseStaleRevoke) && !is_leader {
                 let actions = self.expiry.revoke_stale();
                 self.perform_all(actions, now, out);
             }
@@ -617,7 +617,7 @@ impl Server {
         for action in actions {
             match action {
                 ReadAction::Ask => {
-                    let context = match self.config.defect().is(Defect::ReadReuseCtx) {
+                    let context = match self.config.planted.is(Defect::ReadReuseCtx) {
                         true => self.identity.member.0,
                         false => self.ids.next_id(),
                     };
@@ -627,7 +627,7 @@ impl Server {
                 }
                 ReadAction::Serve { batch, started } => {
                     self.leadership.confirm(started);
-                    if self.config.defect().is(Defect::ReadLeaseWallclock) {
+                    if self.config.planted.is(Defect::ReadLeaseWallclock) {
                         self.extend_read_lease(started, now);
                     }
                     self.state.store.prefetch(batch.values().filter_map(|reader| match reader {
@@ -649,7 +649,7 @@ impl Server {
 
     /// Builds a proposal for an internal command, which runs as root.
     fn internal_proposal(&mut self, command: Command) -> Proposal {
-        let defect = self.config.defect();
+        let defect = self.config.planted;
         let is_nobody = defect.is(Defect::AuthRevokeDenied)
             || defect.is(Defect::AuthLeaseVersion) && self.config.compat == CompatVersion::V3_5;
         let credentials = match is_nobody {

@@ -160,7 +160,7 @@ impl Server {
         let known = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
         let is_same = observer.reported.as_ref().is_some_and(|it| it.1 == kv.create_revision);
         if observer.reported == known
-            || is_same && self.config.defect().is(Defect::ElectionProclaimUnseen)
+            || is_same && self.config.planted.is(Defect::ElectionProclaimUnseen)
         {
             return;
         }

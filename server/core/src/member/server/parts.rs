@@ -20,7 +20,7 @@ use crate::member::part::calls::PeerResult;
 use crate::member::part::waiters::{Promoter, ProposalWaiter};
 use crate::member::part::{Action, Facts};
 use crate::proto::etcdserverpb::AlarmType;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::State;
 use crate::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use crate::storage::log::EntryKind;
@@ -32,7 +32,7 @@ impl Server {
             now: now.monotonic,
             identity: self.identity,
             compat: self.config.compat,
-            defect: self.config.defect(),
+            defect: self.config.planted,
             request_timeout: self.config.request_timeout(),
             leader: self.consensus.leader(),
             is_leader: self.consensus.is_leader(),
@@ -352,7 +352,7 @@ impl Server {
         if !self.ending.leave_by(facts.now.after(facts.request_timeout)) {
             return;
         }
-        out.log(LogLine::new(Level::Info, "closing etcd server"));
+        out.log(LogLine::info("closing etcd server"));
         let peers = &self.cluster.peers;
         let is_voter = |peer| self.consensus.is_voter(peer);
         match transfer::successor(facts, &self.state.membership, peers, is_voter, out) {

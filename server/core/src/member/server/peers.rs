@@ -16,7 +16,7 @@ use crate::member::raft::consensus::{Fatal, Refusal};
 use crate::member::work::{Job, WorkResult};
 use crate::message::RaftMessage;
 use crate::planted::Defect;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Now;
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
@@ -34,8 +34,8 @@ impl Server {
     }
 
     pub(super) fn removed_lines(&self, out: &mut Outputs) {
-        out.log(LogLine::new(Level::Warn, "server error").with("error", REMOVED));
-        out.log(LogLine::new(Level::Warn, "data-dir used by this member must be removed"));
+        out.log(LogLine::warn("server error").with("error", REMOVED));
+        out.log(LogLine::warn("data-dir used by this member must be removed"));
     }
 
     /// Stops a removed member. Before readiness this counts as a failed start.
@@ -44,16 +44,14 @@ impl Server {
             return self.ending.stop(0, REMOVED);
         }
         let reason = "server is stopping";
-        let line = LogLine::new(Level::Fatal, "listener failed").with("error", reason);
+        let line = LogLine::fatal("listener failed").with("error", reason);
         out.log(line);
         self.ending.stop(1, reason);
     }
 
     pub(super) fn peer_active(&mut self, peer: MemberId, now: Now, out: &mut Outputs) {
         if self.cluster.peers.found(peer, now.monotonic) {
-            out.log(
-                LogLine::new(Level::Info, "peer became active").with("peer-id", peer.to_string()),
-            );
+            out.log(LogLine::info("peer became active").with("peer-id", peer));
         }
         if self.config.initial_election_tick_advance
             && self.leadership.may_fast_forward(now.monotonic)
@@ -76,9 +74,9 @@ impl Server {
             return;
         }
         if self.state.membership.is_removed(from) {
-            let line = LogLine::new(Level::Warn, "rejected Raft message from removed member")
-                .with("local-member-id", self.id().to_string());
-            return out.log(line.with("removed-member-id", from.to_string()));
+            let line = LogLine::warn("rejected Raft message from removed member")
+                .with("local-member-id", self.id());
+            return out.log(line.with("removed-member-id", from));
         }
         if let Err(refusal) = self.consensus.step(message) {
             self.message_refused(from, refusal, out);
@@ -89,8 +87,8 @@ impl Server {
         match refusal {
             Refusal::Fatal(Fatal(reason)) => self.panic(reason),
             Refusal::Malformed(invariant) => {
-                let line = LogLine::new(Level::Warn, "dropped a malformed Raft message");
-                let line = line.with("from", from.to_string()).with("expected", invariant);
+                let line = LogLine::warn("dropped a malformed Raft message");
+                let line = line.with("from", from).with("expected", invariant);
                 out.log(line);
             }
         }
@@ -100,11 +98,11 @@ impl Server {
     pub(super) fn fast_forward_line(&self, text: &str, ticks: usize) -> LogLine {
         let tick_nanos = self.config.heartbeat_interval_ms as i64 * 1_000_000;
         let duration = |ticks: usize| quote::duration(ticks as i64 * tick_nanos);
-        LogLine::new(Level::Info, text)
-            .with("local-member-id", self.id().to_string())
-            .with("forward-ticks", ticks.to_string())
+        LogLine::info(text)
+            .with("local-member-id", self.id())
+            .with("forward-ticks", ticks)
             .with("forward-duration", duration(ticks))
-            .with("election-ticks", self.election_ticks().to_string())
+            .with("election-ticks", self.election_ticks())
             .with("election-timeout", duration(self.election_ticks()))
     }
 
@@ -143,7 +141,7 @@ impl Server {
             }
             PeerCall::HashKv { cluster, revision } => {
                 let is_foreign = cluster.is_some_and(|cluster| cluster != self.cluster_id());
-                if is_foreign && !self.config.defect().is(Defect::HashNoClusterId) {
+                if is_foreign && !self.config.planted.is(Defect::HashNoClusterId) {
                     return out.push(peer_refusal(id, 412, "cluster ID mismatch"));
                 }
                 return self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);

@@ -186,7 +186,7 @@ impl Server {
             false => pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() },
         };
         if let Some(last) = response.kvs.last() {
-            stream.rest.key = match self.config.defect().is(Defect::RangeStreamContinuation) {
+            stream.rest.key = match self.config.planted.is(Defect::RangeStreamContinuation) {
                 true => last.key.clone(),
                 false => [&last.key[..], b"\0"].concat().into(),
             };

@@ -52,7 +52,7 @@ impl Server {
         {
             return self.reply(id, Err(error), out);
         }
-        let cost = quota::request_cost(&request, &self.state, self.config.defect());
+        let cost = quota::request_cost(&request, &self.state, self.config.planted);
         if !quota::has_space(cost, &self.config, &self.persistence) {
             self.perform(quota::raise_alarm(self.id(), Some(id)), now, out);
         } else if let Err(error) = self.route(id, request, &options.credentials, now, out) {
@@ -236,7 +236,7 @@ impl Server {
 
     /// Whether new proposals are refused until more is applied.
     pub(super) fn has_apply_gap(&self) -> bool {
-        let is_planted = self.config.defect().is(Defect::RaftNoBacklogLimit);
+        let is_planted = self.config.planted.is(Defect::RaftNoBacklogLimit);
         self.consensus.commit() > self.applied.index() + APPLY_GAP_MAX && !is_planted
     }
 
@@ -285,7 +285,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        if self.config.defect().is(Defect::WalCiAhead) && self.consensus.is_leader() {
+        if self.config.planted.is(Defect::WalCiAhead) && self.consensus.is_leader() {
             let view = self.consensus.view();
             self.persistence.run_ahead((view.last_index + 1, view.term));
             self.persistence.write_changes(&self.consensus, out);
@@ -300,10 +300,10 @@ impl Server {
             ReadWaiter::Txn(_, _, txn) => check::is_serializable(txn),
             _ => false,
         };
-        let is_leased = self.config.defect().is(Defect::ReadLeaseWallclock)
+        let is_leased = self.config.planted.is(Defect::ReadLeaseWallclock)
             && self.waiting.reads.leased_until.read(|until| now.wall < *until);
         let is_planted =
-            (self.config.defect().is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
+            (self.config.planted.is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
         if is_serializable || is_planted {
             self.serve_read(reader, now, out);
         } else {

@@ -16,7 +16,7 @@ use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Now;
 
 impl Server {
@@ -27,7 +27,7 @@ impl Server {
         result: Result<Response, ApiError>,
         out: &mut Outputs,
     ) {
-        let is_lost = self.config.defect().is(Defect::ApiLostCode);
+        let is_lost = self.config.planted.is(Defect::ApiLostCode);
         let error = |error| if is_lost { CallError::Relayed(error) } else { CallError::Api(error) };
         self.answer(id, result.map_err(error), out);
     }
@@ -45,7 +45,7 @@ impl Server {
 
     /// Drops a canceled request. It may still take effect.
     pub(super) fn cancel(&mut self, id: RequestId, now: Now, out: &mut Outputs) {
-        let is_kept = self.config.defect().is(Defect::ReadKept)
+        let is_kept = self.config.planted.is(Defect::ReadKept)
             && matches!(self.waiting.pending_requests.reason(id), Some(WaitReason::Read(_)));
         if !is_kept {
             match self.waiting.pending_requests.remove(id) {
@@ -213,7 +213,7 @@ impl Server {
     pub(super) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
         if let Some(error) = done.read_failure {
             let text = "failed to read a value from the database";
-            out.log(LogLine::new(Level::Fatal, text).with("error", &*error));
+            out.log(LogLine::fatal(text).with("error", &*error));
             return self.ending.stop(1, format!("{text}: {error}"));
         }
         let Some(worker) = self.waiting.work.take(done.id) else {
@@ -267,7 +267,7 @@ impl Server {
                 let is_newest = hashed == Some(response.hash_revision);
                 self.complete_header(&mut response.header);
                 response.hash_revision = self.reported_hash_revision(&response);
-                if self.config.defect().is(Defect::HashLateRevision) && is_newest {
+                if self.config.planted.is(Defect::HashLateRevision) && is_newest {
                     response.hash_revision = self.state.store.revision();
                 }
                 Response::HashKv(response)

@@ -136,22 +136,21 @@ impl Server {
         if self.config.compat < CompatVersion::V3_6 {
             return;
         }
-        let line =
-            LogLine::new(Level::Info, "Cluster version downgrade detected, forcing snapshot")
-                .with("prev-cluster-version", from.to_string())
-                .with("new-cluster-version", to.to_string());
+        let line = LogLine::info("Cluster version downgrade detected, forcing snapshot")
+            .with("prev-cluster-version", from)
+            .with("new-cluster-version", to);
         out.log(line);
         self.snapshots.is_forced = true;
     }
 
     fn begin_saving(&mut self, out: &mut Outputs) {
-        let mut line = LogLine::new(Level::Info, "triggering snapshot")
-            .with("local-member-id", self.id().to_string())
-            .with("local-member-applied-index", self.applied.index().to_string())
-            .with("local-member-snapshot-index", self.snapshots.saved.to_string())
-            .with("local-member-snapshot-count", self.config.snapshot_count.to_string());
+        let mut line = LogLine::info("triggering snapshot")
+            .with("local-member-id", self.id())
+            .with("local-member-applied-index", self.applied.index())
+            .with("local-member-snapshot-index", self.snapshots.saved)
+            .with("local-member-snapshot-count", self.config.snapshot_count);
         if self.config.compat >= CompatVersion::V3_6 {
-            line = line.with("snapshot-forced", self.snapshots.is_forced.to_string());
+            line = line.with("snapshot-forced", self.snapshots.is_forced);
         }
         self.snapshots.is_forced = false;
         out.log(line);
@@ -162,14 +161,14 @@ impl Server {
         assert!(mark.index <= self.consensus.commit(), "a snapshot holds only committed entries");
         let members = Some(self.snapshots.members_at(&mark, &self.state.membership));
         self.snapshots.saving = Some(Saving { mark, members });
-        if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
+        if !self.config.planted.is(Defect::SnapRecordBeforeDb) {
             self.persistence.write_changes(&self.consensus, out);
         }
     }
 
     /// Asks the driver to save the pending snapshot once the database covers it.
     fn save_covered(&mut self, out: &mut Outputs) {
-        let durable = match self.config.defect().is(Defect::SnapRecordBeforeDb) {
+        let durable = match self.config.planted.is(Defect::SnapRecordBeforeDb) {
             true => self.applied.index(),
             false => self.persistence.durable_index(),
         };
@@ -187,7 +186,7 @@ impl Server {
         if self.snapshots.saving.take_if(|saving| saving.mark == *mark).is_none() {
             return;
         }
-        let defect = self.config.defect();
+        let defect = self.config.planted;
         let is_early = defect.is(Defect::SnapRecordBeforeDb) || defect.is(Defect::RaftOldSnapshot);
         let is_covered = mark.index <= self.persistence.durable_index();
         assert!(is_covered || is_early, "the database covers a saved snapshot");
@@ -196,7 +195,7 @@ impl Server {
             CompatVersion::V3_5 => "saved snapshot",
             _ => "saved snapshot to disk",
         };
-        let line = LogLine::new(Level::Info, text).with("snapshot-index", mark.index.to_string());
+        let line = LogLine::info(text).with("snapshot-index", mark.index);
         out.log(line);
         self.compact_log(mark.index, now, out);
     }
@@ -206,10 +205,10 @@ impl Server {
         self.snapshots.compacted_at = self.applied.index();
         if self.snapshots.holds_log(now.monotonic) {
             let text = "skip compaction since there is an inflight snapshot";
-            return out.log(LogLine::new(Level::Info, text));
+            return out.log(LogLine::info(text));
         }
         let kept = self.config.snapshot_catchup_entries;
-        if self.config.defect().is(Defect::RaftLogKept) {
+        if self.config.planted.is(Defect::RaftLogKept) {
             return;
         }
         // After a crash, the member replays the entries that are not durable in its database.
@@ -219,9 +218,7 @@ impl Server {
                 CompatVersion::V3_5 => Level::Info,
                 _ => Level::Debug,
             };
-            out.log(
-                LogLine::new(level, "compacted Raft logs").with("compact-index", index.to_string()),
-            );
+            out.log(LogLine::new(level, "compacted Raft logs").with("compact-index", index));
         }
     }
 
@@ -251,8 +248,8 @@ impl Server {
     }
 
     fn transfer_line(&self, text: &str, to: MemberId) -> Output {
-        let line = LogLine::new(Level::Info, text).with("from", self.id().to_string());
-        Output::LogLine(line.with("to", to.to_string()))
+        let line = LogLine::info(text).with("from", self.id());
+        Output::LogLine(line.with("to", to))
     }
 
     fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
@@ -339,7 +336,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(snapshot) = message.snapshot() else { return };
-        let defect = self.config.defect();
+        let defect = self.config.planted;
         let is_busy = self.consensus.is_installing() || self.maintenance.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
         if is_busy || is_foreign {
@@ -353,9 +350,9 @@ impl Server {
         if !is_void && state.mark.index < snapshot.index {
             let text = "database snapshot is older than its message";
             return out.log(
-                LogLine::new(Level::Error, text)
-                    .with("consistent-index", state.mark.index.to_string())
-                    .with("snapshot-index", snapshot.index.to_string()),
+                LogLine::error(text)
+                    .with("consistent-index", state.mark.index)
+                    .with("snapshot-index", snapshot.index),
             );
         }
         if let Err(refusal) = self.consensus.step_snapshot(message) {
@@ -387,21 +384,18 @@ impl Server {
     /// Replaces the member's state with the leader's.
     fn install(&mut self, mark: &SnapshotMark, recovered: Recovered, now: Now, out: &mut Outputs) {
         let log_line = |text: &str, snapshots: &Snapshots, applied: u64| {
-            LogLine::new(Level::Info, text)
-                .with("current-snapshot-index", snapshots.saved.to_string())
-                .with("current-applied-index", applied.to_string())
-                .with("incoming-leader-snapshot-index", mark.index.to_string())
-                .with("incoming-leader-snapshot-term", mark.term.to_string())
+            LogLine::info(text)
+                .with("current-snapshot-index", snapshots.saved)
+                .with("current-applied-index", applied)
+                .with("incoming-leader-snapshot-index", mark.index)
+                .with("incoming-leader-snapshot-term", mark.term)
         };
         let applied = self.applied.index();
-        let line = LogLine::new(Level::Info, "applied incoming Raft snapshot");
-        out.log(line.with("snapshot-index", mark.index.to_string()));
+        let line = LogLine::info("applied incoming Raft snapshot");
+        out.log(line.with("snapshot-index", mark.index));
         out.log(log_line("applying snapshot", &self.snapshots, applied));
         let consistent = (recovered.mark.index, recovered.mark.term);
-        out.log(
-            LogLine::new(Level::Info, "restored mvcc store")
-                .with("consistent-index", consistent.0.to_string()),
-        );
+        out.log(LogLine::info("restored mvcc store").with("consistent-index", consistent.0));
         self.persistence.replaced(consistent, recovered.size);
         self.applied.skip_to(mark);
         self.abandon_large_entry();
@@ -409,7 +403,7 @@ impl Server {
         // Tokens may have been invalidated by the entries that this member skipped.
         self.logins.log_out_all();
         let mut recovered = recovered;
-        if self.config.defect().is(Defect::SnapAlarmsKept) {
+        if self.config.planted.is(Defect::SnapAlarmsKept) {
             recovered.state.alarms = self.state.alarms.clone();
         }
         self.adopt(recovered, now, out);

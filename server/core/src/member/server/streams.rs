@@ -45,7 +45,7 @@ impl Server {
         match kind {
             StreamKind::Watch => self.hub.open(id, window_bytes, now.monotonic),
             StreamKind::Snapshot => {
-                let pin = match self.config.defect().is(Defect::BackupStaleSave) {
+                let pin = match self.config.planted.is(Defect::BackupStaleSave) {
                     true => self.pin_written(out),
                     false => self.pin_applied(out),
                 };
@@ -223,7 +223,7 @@ impl Server {
         }
         let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);
         let is_hopeless = self.leadership.is_leaderless_for(timeout, now.monotonic);
-        if !is_hopeless || self.config.defect().is(Defect::WatchNoRequireLeader) {
+        if !is_hopeless || self.config.planted.is(Defect::WatchNoRequireLeader) {
             return;
         }
         for id in self.streams.requiring_leader() {

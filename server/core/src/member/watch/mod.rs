@@ -115,7 +115,7 @@ impl WatchSettings {
     pub fn of(config: &Config) -> WatchSettings {
         let interval = config.watch_progress_notify_interval;
         let defaults = WatchSettings::new(interval, config.max_request_bytes);
-        WatchSettings { defect: config.defect(), step_keys_max: config.step_keys_max, ..defaults }
+        WatchSettings { defect: config.planted, step_keys_max: config.step_keys_max, ..defaults }
     }
 
     /// etcd's defaults, with the two settings that are flags.

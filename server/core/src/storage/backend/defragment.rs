@@ -9,32 +9,32 @@ use super::files::{self, DATABASE};
 use super::start::{REFUSED, named};
 use super::{Layout, replace};
 use crate::config::quote::size;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::DatabaseSize;
 use crate::storage::disk::{Disk, Path, join};
 
 /// The log line for the start of a defragmentation.
 pub(crate) fn begun(path: &str, now: DatabaseSize) -> LogLine {
-    sizes(LogLine::new(Level::Info, "defragmenting").with("path", path), now)
+    sizes(LogLine::info("defragmenting").with("path", path), now)
 }
 
 /// The log line for the end of a defragmentation.
 pub(crate) fn finished(path: &str, before: DatabaseSize, now: DatabaseSize) -> LogLine {
     let change = |before: u64, now: u64| (i128::from(now) - i128::from(before)).to_string();
-    LogLine::new(Level::Info, "finished defragmenting directory")
+    LogLine::info("finished defragmenting directory")
         .with("path", path)
         .with("current-db-size-bytes-diff", change(before.total_bytes, now.total_bytes))
-        .with("current-db-size-bytes", now.total_bytes.to_string())
+        .with("current-db-size-bytes", now.total_bytes)
         .with("current-db-size", size(now.total_bytes))
         .with("current-db-size-in-use-bytes-diff", change(before.in_use_bytes, now.in_use_bytes))
-        .with("current-db-size-in-use-bytes", now.in_use_bytes.to_string())
+        .with("current-db-size-in-use-bytes", now.in_use_bytes)
         .with("current-db-size-in-use", size(now.in_use_bytes))
 }
 
 fn sizes(line: LogLine, now: DatabaseSize) -> LogLine {
-    line.with("current-db-size-bytes", now.total_bytes.to_string())
+    line.with("current-db-size-bytes", now.total_bytes)
         .with("current-db-size", size(now.total_bytes))
-        .with("current-db-size-in-use-bytes", now.in_use_bytes.to_string())
+        .with("current-db-size-in-use-bytes", now.in_use_bytes)
         .with("current-db-size-in-use", size(now.in_use_bytes))
 }
 
@@ -70,9 +70,9 @@ pub(super) fn at_start(
         return Ok(database);
     }
     if now.total_bytes - now.in_use_bytes < threshold {
-        let line = sizes(LogLine::new(Level::Info, "Skipping defragmentation"), now);
+        let line = sizes(LogLine::info("Skipping defragmentation"), now);
         lines.push(
-            line.with("experimental-bootstrap-defrag-threshold-bytes", threshold.to_string())
+            line.with("experimental-bootstrap-defrag-threshold-bytes", threshold)
                 .with("experimental-bootstrap-defrag-threshold", size(threshold)),
         );
         return Ok(database);

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::engine::DatabaseError;
 use crate::config::CompatVersion;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::disk::go_error_text;
 use crate::storage::schema::SchemaError;
 use crate::storage::snap::{V2DataError, V2StoreError};
@@ -133,7 +133,7 @@ impl Failure {
             Cause::Database(error) => error.path(),
             _ => self.location.as_deref().map(|location| &*location.0),
         };
-        let mut line = LogLine::new(Level::Fatal, self.message);
+        let mut line = LogLine::fatal(self.message);
         if let Some(path) = path {
             line = line.with("path", path);
         }

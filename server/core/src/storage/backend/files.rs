@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::error::Cause;
 use crate::message::SnapshotMark;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::disk::{Disk, File, Path, join, sync_ancestors};
 use crate::storage::snap::{self, MembersImage};
 
@@ -57,7 +57,7 @@ pub(super) fn remove_temporary(
         let path = join(dir, &name);
         if name.starts_with(DEFRAGMENTING) {
             let text = "found orphaned defragmentation file; deleting";
-            lines.push(LogLine::new(Level::Info, text).with("path", &*name));
+            lines.push(LogLine::info(text).with("path", &*name));
         } else if !name.starts_with(BUILDING) {
             continue;
         }
@@ -171,10 +171,10 @@ pub(super) fn set_aside(
 ) -> Result<(), Cause> {
     for (path, error) in broken {
         let broken = format!("{path}.broken");
-        let line = LogLine::new(Level::Warn, "failed to read a snap file");
+        let line = LogLine::warn("failed to read a snap file");
         lines.push(line.with("path", path).with("error", error));
         disk.rename(path, &broken).map_err(Cause::io("rename", path))?;
-        let line = LogLine::new(Level::Warn, "renamed to a broken snap file");
+        let line = LogLine::warn("renamed to a broken snap file");
         lines.push(line.with("path", path).with("broken-path", broken));
     }
     Ok(())
@@ -205,7 +205,7 @@ pub(super) fn remove_orphans(
         if received_index(&name).is_some_and(|received| received < index) {
             let path = join(dir, &name);
             let text = "found orphaned .snap.db file; deleting";
-            lines.push(LogLine::new(Level::Info, text).with("path", &*path));
+            lines.push(LogLine::info(text).with("path", &*path));
             remove(disk, &path)?;
         }
     }
@@ -261,7 +261,7 @@ fn purge(
     for name in &files[..excess] {
         let path = join(dir, name);
         remove(disk, &path)?;
-        lines.push(LogLine::new(Level::Info, "purged").with("path", path));
+        lines.push(LogLine::info("purged").with("path", path));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use super::files;
 use crate::membership::Membership;
 use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::disk::Disk;
 use crate::storage::log::{LogReceipt, LogWrite, Staged};
 use crate::storage::snap::MembersImage;
@@ -146,7 +146,7 @@ impl LogStore {
         let Some(wal) = self.writer.wal().filter(|_| *max_wals > 0) else { return Ok(()) };
         let purged = wal.purge(*max_wals);
         for path in purged.map_err(Failure::fatal::<WalError>("failed to purge wal file"))? {
-            self.lines.push(LogLine::new(Level::Info, "purged").with("path", path));
+            self.lines.push(LogLine::info("purged").with("path", path));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
 use crate::membership::Membership;
 use crate::planted::{Defect, Planted};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::database::DatabaseNumber;
 use crate::storage::disk::{Disk, Path, join};
 use crate::storage::log::{EntryKind, LogImage};
@@ -87,7 +87,7 @@ fn begin(
         (database, image) = start.recover(database, image, lines)?;
     } else if has_log {
         let text = "No snapshot found. Recovering WAL from scratch!";
-        lines.push(LogLine::new(Level::Info, text));
+        lines.push(LogLine::info(text));
     }
     let version = image.cluster_version().map_err(Failure::fatal(REFUSED))?;
     if !existed && version.is_some() {
@@ -109,7 +109,7 @@ fn begin(
         let cause = Cause::Ahead { path: named(&layout), consistent, last };
         return Err(Failure::panic("database is ahead of the raft log")(cause));
     }
-    lines.extend(notes.into_iter().map(|note| LogLine::new(Level::Warn, note)));
+    lines.extend(notes.into_iter().map(|note| LogLine::warn(note)));
     let store = LogStore::new(Arc::clone(disk), layout.clone(), writer, mark.index, defect);
     let backend = Backend {
         disk: Arc::clone(disk),
@@ -284,9 +284,9 @@ impl Recovery<'_> {
     ) -> Result<(Database, DatabaseImage), Failure> {
         let consistent = consistent_index(&image)?;
         let tell = |text: &str| {
-            LogLine::new(Level::Info, text)
-                .with("consistent-index", consistent.to_string())
-                .with("snapshot-index", self.index.to_string())
+            LogLine::info(text)
+                .with("consistent-index", consistent)
+                .with("snapshot-index", self.index)
         };
         let (database, image) = if self.index <= consistent {
             lines.push(tell("Skipping snapshot backend"));
@@ -297,9 +297,9 @@ impl Recovery<'_> {
             let Recovery { disk, engine, layout, index, .. } = *self;
             let taken = take_received(disk, engine, &layout.snap_dir, index, None);
             if matches!(taken, Err(Cause::NoSnapshotDatabase { .. })) {
-                let line = LogLine::new(Level::Warn, "failed to find [SNAPSHOT-INDEX].snap.db");
+                let line = LogLine::warn("failed to find [SNAPSHOT-INDEX].snap.db");
                 let path = format!("{}/{}", layout.snap_dir_named, files::received(index));
-                let line = line.with("snapshot-index", index.to_string());
+                let line = line.with("snapshot-index", index);
                 let line = line.with("snapshot-file-path", path);
                 lines.push(line.with("error", "snap: snapshot file doesn't exist"));
             }
@@ -315,8 +315,8 @@ impl Recovery<'_> {
                 let cause = Cause::Mismatch { path, consistent, snapshot: self.index };
                 return Err(Failure::fatal(REFUSED)(cause));
             }
-            let line = LogLine::new(Level::Warn, "consistent index was never saved");
-            lines.push(line.with("snapshot-index", self.index.to_string()));
+            let line = LogLine::warn("consistent index was never saved");
+            lines.push(line.with("snapshot-index", self.index));
         }
         Ok((database, image))
     }

@@ -36,7 +36,6 @@ pub use migration::{UNWRITTEN_VERSION, migration, refusal};
 pub use read::initialize;
 
 /// Names of buckets.
-#[allow(missing_docs)]
 pub mod bucket {
     pub const ALARM: &str = "alarm";
     pub const AUTH: &str = "auth";

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::config::V2DataPolicy;
 use crate::proto::v2pb::Request;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 
 /// The first byte of a v2 request: the tag of its ID, which v3 requests carry in their header.
 const ID_TAG: u8 = 0x08;
@@ -68,7 +68,7 @@ impl V2Data {
             V2DataPolicy::Refuse => Err(V2DataError { holder, summary }),
             V2DataPolicy::Discard => {
                 let text = "discarding data of the v2 API, as --v2-deprecation allows";
-                Ok(Some(LogLine::new(Level::Warn, text).with("data", summary)))
+                Ok(Some(LogLine::warn(text).with("data", summary)))
             }
         }
     }

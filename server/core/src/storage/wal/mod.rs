@@ -28,7 +28,7 @@ use super::disk::{self, Disk, File, Path, join};
 use super::log::{HardState, LogEntry, LogNumber, LogReceipt, LogWrite};
 use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use segment::{SegmentName, Tail};
 
 /// How a log is laid out.
@@ -354,7 +354,7 @@ impl Wal {
         if !self.settings.planted.is(Defect::WalNoDirsync) {
             self.disk.sync_dir(&self.dir).map_err(WalError::io("fsync", &self.dir))?;
         }
-        let line = LogLine::new(Level::Info, "created a new WAL segment");
+        let line = LogLine::info("created a new WAL segment");
         self.lines.push(line.with("path", &*path));
         tail.renamed(path);
         let ended = std::mem::replace(&mut self.tail, tail).into_file();

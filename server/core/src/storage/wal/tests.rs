@@ -140,7 +140,7 @@ fn a_segment_is_cut_at_its_size_and_continues_the_chain() {
         wal.commit().unwrap();
     }
     let second = format!("{DIR}/0000000000000001-0000000000000004.wal");
-    let line = LogLine::new(Level::Info, "created a new WAL segment").with("path", second);
+    let line = LogLine::info("created a new WAL segment").with("path", second);
     let lines = wal.take_lines();
     assert_eq!((lines.len(), &lines[0]), (2, &line));
     assert_eq!(wal.take_lines(), []);

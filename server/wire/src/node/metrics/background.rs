@@ -9,7 +9,7 @@ use detcd::id::MemberId;
 use detcd::member::io::{Input, Note, Output};
 use detcd::member::work::{Job, WorkId};
 use detcd::proto::raftpb::MessageType;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::storage::database::{PinId, SnapshotTask};
 use detcd::storage::log::LogWrite;
 use detcd::time::{Monotonic, Now};
@@ -69,8 +69,8 @@ impl Background {
                 let expected = 2 * self.heartbeat_interval;
                 if took > expected {
                     self.late_heartbeats += 1;
-                    let line = LogLine::new(Level::Warn, LATE_HEARTBEAT)
-                        .with("to", to.to_string())
+                    let line = LogLine::warn(LATE_HEARTBEAT)
+                        .with("to", to)
                         .with("heartbeat-interval", span(self.heartbeat_interval))
                         .with("expected-duration", span(expected));
                     warnings.push(line.with("exceeded-duration", span(took - expected)));

@@ -257,7 +257,7 @@ impl Metrics {
         let stats = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
         let has_leader = view.leader.0 != 0
-            || config.defect().is(Defect::MetricsStaleLeader) && self.leader_changes > 0;
+            || config.planted.is(Defect::MetricsStaleLeader) && self.leader_changes > 0;
         let is_learner =
             member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
         for (name, help, value) in [

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detcd::config::quote::span;
 use detcd::id::MemberId;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::time::{Monotonic, Now};
 use jiff::Timestamp;
 use litemap::LiteMap;
@@ -105,9 +105,9 @@ impl Prober {
         for ((peer, way), health) in &self.health {
             let about = |text| {
                 let round_trip = span(health.round_trip);
-                LogLine::new(Level::Warn, text)
+                LogLine::warn(text)
                     .with("round-tripper-name", ROUND_TRIPPERS[*way])
-                    .with("remote-peer-id", peer.to_string())
+                    .with("remote-peer-id", peer)
                     .with("rtt", round_trip)
             };
             if let Some(error) = &health.error {

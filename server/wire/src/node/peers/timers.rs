@@ -1,7 +1,6 @@
 //! Timers of the peer transport: dials, keep-alives and timeouts.
 
-use detcd::driver::peers::Attempt;
-use detcd::report::{Level, LogLine};
+use detcd::report::LogLine;
 use detcd::time::Monotonic;
 
 use super::{Connection, NodeAction, PeerConnections, PeerContext, Role};
@@ -64,8 +63,8 @@ impl PeerConnections {
                     if last_read.after(self.read_timeout) <= now =>
                 {
                     let text = "lost TCP streaming connection with remote peer";
-                    let line = LogLine::new(Level::Warn, text);
-                    let line = line.with("remote-peer-id", from.to_string());
+                    let line = LogLine::warn(text);
+                    let line = line.with("remote-peer-id", from);
                     context.actions.push(NodeAction::LogLine(line));
                     silent.push(*number);
                 }

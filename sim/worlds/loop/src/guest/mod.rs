@@ -253,7 +253,7 @@ impl Detcd {
     /// Sends the process SIGTERM, for which it has a handler once it is ready.
     pub fn terminate(&mut self, world: &mut Shared) {
         self.is_stopping = true;
-        let line = LogLine::new(Level::Info, "received signal; shutting down");
+        let line = LogLine::info("received signal; shutting down");
         world.log(self.index, line.with("signal", "terminated"));
         world.testbed.kernel.schedule(host_of(self.index), Duration::ZERO, Task::Terminate);
     }

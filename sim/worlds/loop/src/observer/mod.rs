@@ -23,11 +23,10 @@ use detcd::proto::etcdserverpb::RangeRequest;
 use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detsim_client::convert::{self, decode_conf_change, decode_normal};
-use detsim_record::internal::RaftEvent;
 use detsim_record::{
     Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
-    MemberIndex, MembershipChange, OpId, PerMember, RaftRole, RaftState, Ready, Repair, Sample,
-    SnapshotTransfer, Time, VoteSent,
+    MemberIndex, MembershipChange, OpId, PerMember, RaftEvent, RaftRole, RaftState, Ready, Repair,
+    Sample, SnapshotTransfer, Time, VoteSent,
 };
 
 use self::ledger::Ledger;

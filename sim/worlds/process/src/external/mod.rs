@@ -24,8 +24,8 @@ use detsim_record::{
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_world::{
-    Backups, Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus,
-    RawResponse, Simulation, World, WorldError, WorldEvent,
+    Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus, RawResponse,
+    World, WorldError, WorldEvent,
 };
 
 pub use self::admission::refusal;

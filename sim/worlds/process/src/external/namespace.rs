@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Body, History, Outcome, Reply, TxnOpReply, TxnReply};
+use detsim_record::{Blob, History, Outcome};
 
 use super::fields::{self, Field};
 

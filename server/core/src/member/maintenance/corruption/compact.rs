@@ -73,8 +73,8 @@ impl CompactCheck {
         }
         let timeout = facts.request_timeout.as_nanos() as i64;
         out.log(
-            LogLine::new(Level::Info, "starting compact hash check")
-                .with("local-member-id", facts.id().to_string())
+            LogLine::info("starting compact hash check")
+                .with("local-member-id", facts.id())
                 .with("timeout", quote::duration(timeout)),
         );
         let stored = store.compaction_hashes().iter().rev();
@@ -89,8 +89,8 @@ impl CompactCheck {
     }
 
     fn finish(&mut self, count: usize, facts: &Facts, out: &mut Outputs) {
-        let line = LogLine::new(Level::Info, "finished compaction hash check");
-        out.log(line.with("number-of-hashes-checked", count.to_string()));
+        let line = LogLine::info("finished compaction hash check");
+        out.log(line.with("number-of-hashes-checked", count));
         self.wait(facts);
     }
 
@@ -170,17 +170,14 @@ enum Verdict {
 
 /// The log line for a hash without mismatches. Some peers may not have responded.
 fn agreed_line(own: CompactionHash, checked: usize, peers: usize) -> LogLine {
-    let line = |level, text| {
-        LogLine::new(level, text).with("number-of-peers-checked", checked.to_string())
-    };
+    let line = |level, text| LogLine::new(level, text).with("number-of-peers-checked", checked);
     let line = if checked == peers {
         line(Level::Info, "successfully checked hash on whole cluster")
     } else {
         let text = "skipped revision in compaction hash check; was not able to check all peers";
-        line(Level::Warn, text).with("number-of-peers", peers.to_string())
+        line(Level::Warn, text).with("number-of-peers", peers)
     };
-    line.with("revision", own.revision.to_string())
-        .with("compactRevision", own.compact_revision.to_string())
+    line.with("revision", own.revision).with("compactRevision", own.compact_revision)
 }
 
 fn judge(own: CompactionHash, peers: &[PeerHash], facts: &Facts, out: &mut Outputs) -> Verdict {
@@ -227,26 +224,26 @@ fn judge(own: CompactionHash, peers: &[PeerHash], facts: &Facts, out: &mut Outpu
         let line = mismatch_line(facts, "Detected compaction hash mismatch", own);
         let ids: Vec<String> = members.iter().map(ToString::to_string).collect();
         out.log(
-            line.with("peer-hash", hash.to_string())
+            line.with("peer-hash", hash)
                 .with("peer-ids", ids.join(","))
-                .with("quorum-exist", has_quorum.to_string()),
+                .with("quorum-exist", has_quorum),
         );
     }
     Verdict::Differs { wrong: groups.into_values().flatten().collect(), has_quorum }
 }
 
 fn skipped_line(facts: &Facts, peer: &PeerHash, peers: usize, reason: String) -> LogLine {
-    LogLine::new(Level::Warn, "Skipped peer's hash")
-        .with("number-of-peers", peers.to_string())
-        .with("leader-id", facts.id().to_string())
-        .with("peer-id", peer.member.to_string())
+    LogLine::warn("Skipped peer's hash")
+        .with("number-of-peers", peers)
+        .with("leader-id", facts.id())
+        .with("peer-id", peer.member)
         .with("reason", reason)
 }
 
 fn mismatch_line(facts: &Facts, text: &str, own: CompactionHash) -> LogLine {
-    LogLine::new(Level::Error, text)
-        .with("leader-id", facts.id().to_string())
-        .with("leader-revision", own.revision.to_string())
-        .with("leader-compact-revision", own.compact_revision.to_string())
-        .with("leader-hash", own.hash.to_string())
+    LogLine::error(text)
+        .with("leader-id", facts.id())
+        .with("leader-revision", own.revision)
+        .with("leader-compact-revision", own.compact_revision)
+        .with("leader-hash", own.hash)
 }

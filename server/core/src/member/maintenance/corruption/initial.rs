@@ -48,8 +48,8 @@ impl InitialCheck {
     ) -> InitialCheck {
         let nanos = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
         out.push(Output::LogLine(
-            LogLine::new(Level::Info, "starting initial corruption check")
-                .with("local-member-id", identity.member.to_string())
+            LogLine::info("starting initial corruption check")
+                .with("local-member-id", identity.member)
                 .with("timeout", quote::duration(nanos)),
         ));
         let own = view.hash_kv(0).expect("the newest revision has a hash");
@@ -121,28 +121,28 @@ impl InitialCheck {
             return Progress::Failed(Stop { exit_code: 1, reason });
         }
         let text = "initial corruption checking passed; no corruption";
-        let line = LogLine::new(Level::Info, text).with("local-member-id", id.to_string());
+        let line = LogLine::info(text).with("local-member-id", id);
         out.push(Output::LogLine(line));
         Progress::Passed
     }
 
     fn line(&self, text: &str, peer: &PeerHash) -> LogLine {
-        let line = LogLine::new(Level::Warn, text)
-            .with("local-member-id", self.identity.member.to_string())
-            .with("local-member-revision", self.own.hash_revision.to_string())
-            .with("local-member-compact-revision", self.own.compact_revision.to_string())
-            .with("local-member-hash", self.own.hash.to_string());
+        let line = LogLine::warn(text)
+            .with("local-member-id", self.identity.member)
+            .with("local-member-revision", self.own.hash_revision)
+            .with("local-member-compact-revision", self.own.compact_revision)
+            .with("local-member-hash", self.own.hash);
         let Ok(answer) = &peer.answer else {
             return line
-                .with("remote-peer-id", peer.member.to_string())
+                .with("remote-peer-id", peer.member)
                 .with("remote-peer-endpoints", peer.endpoints());
         };
         // Only the revision is set in the response header.
         let header = answer.header.unwrap_or_default();
-        line.with("remote-peer-id", MemberId(header.member_id).to_string())
+        line.with("remote-peer-id", MemberId(header.member_id))
             .with("remote-peer-endpoints", peer.endpoints())
-            .with("remote-peer-revision", header.revision.to_string())
-            .with("remote-peer-compact-revision", answer.compact_revision.to_string())
-            .with("remote-peer-hash", answer.hash.to_string())
+            .with("remote-peer-revision", header.revision)
+            .with("remote-peer-compact-revision", answer.compact_revision)
+            .with("remote-peer-hash", answer.hash)
     }
 }

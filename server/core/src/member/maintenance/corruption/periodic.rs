@@ -19,7 +19,7 @@ use crate::member::work::{Job, WorkResult};
 use crate::membership::Membership;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::time::Monotonic;
 
 /// The state and schedule of the check.
@@ -53,8 +53,8 @@ impl PeriodicCheck {
     pub fn line(&self, member: MemberId) -> Option<LogLine> {
         let nanos = i64::try_from(self.interval.as_nanos()).unwrap_or(i64::MAX);
         self.next_at.map(|_| {
-            LogLine::new(Level::Info, "enabled corruption checking")
-                .with("local-member-id", member.to_string())
+            LogLine::info("enabled corruption checking")
+                .with("local-member-id", member)
                 .with("interval", quote::duration(nanos))
         })
     }
@@ -155,19 +155,19 @@ impl PeriodicCheck {
     /// Aborts the check.
     pub fn failed(&mut self, error: ApiError, out: &mut Outputs) {
         self.stage = Stage::Idle;
-        let line = LogLine::new(Level::Warn, "failed to check hash KV");
+        let line = LogLine::warn("failed to check hash KV");
         out.log(line.with("error", error.text()));
     }
 }
 
 fn changed_line(own: pb::HashKvResponse, again: pb::HashKvResponse) -> LogLine {
-    LogLine::new(Level::Warn, "found hash mismatch")
-        .with("revision-1", own.hash_revision.to_string())
-        .with("compact-revision-1", own.compact_revision.to_string())
-        .with("hash-1", own.hash.to_string())
-        .with("revision-2", again.hash_revision.to_string())
-        .with("compact-revision-2", again.compact_revision.to_string())
-        .with("hash-2", again.hash.to_string())
+    LogLine::warn("found hash mismatch")
+        .with("revision-1", own.hash_revision)
+        .with("compact-revision-1", own.compact_revision)
+        .with("hash-1", own.hash)
+        .with("revision-2", again.hash_revision)
+        .with("compact-revision-2", again.compact_revision)
+        .with("hash-2", again.hash)
 }
 
 /// Returns a log line for each inconsistency between a follower's response and the leader's.
@@ -182,30 +182,30 @@ fn differences(
     if revision_of(answer) > revision_of(&again) {
         let text = "revision from follower must be less than or equal to leader's";
         lines.push(
-            LogLine::new(Level::Warn, text)
-                .with("leader-revision", revision_of(&again).to_string())
-                .with("follower-revision", revision_of(answer).to_string())
-                .with("follower-peer-id", peer.to_string()),
+            LogLine::warn(text)
+                .with("leader-revision", revision_of(&again))
+                .with("follower-revision", revision_of(answer))
+                .with("follower-peer-id", peer),
         );
     }
     if answer.compact_revision > again.compact_revision {
         let text = "compact revision from follower must be less than or equal to leader's";
         lines.push(
-            LogLine::new(Level::Warn, text)
-                .with("leader-compact-revision", again.compact_revision.to_string())
-                .with("follower-compact-revision", answer.compact_revision.to_string())
-                .with("follower-peer-id", peer.to_string()),
+            LogLine::warn(text)
+                .with("leader-compact-revision", again.compact_revision)
+                .with("follower-compact-revision", answer.compact_revision)
+                .with("follower-peer-id", peer),
         );
     }
     if answer.compact_revision == own.compact_revision && answer.hash != own.hash {
         let text = "same compact revision then hashes must match";
         lines.push(
-            LogLine::new(Level::Warn, text)
-                .with("leader-compact-revision", again.compact_revision.to_string())
-                .with("leader-hash", own.hash.to_string())
-                .with("follower-compact-revision", answer.compact_revision.to_string())
-                .with("follower-hash", answer.hash.to_string())
-                .with("follower-peer-id", peer.to_string()),
+            LogLine::warn(text)
+                .with("leader-compact-revision", again.compact_revision)
+                .with("leader-hash", own.hash)
+                .with("follower-compact-revision", answer.compact_revision)
+                .with("follower-hash", answer.hash)
+                .with("follower-peer-id", peer),
         );
     }
     lines
@@ -242,7 +242,7 @@ fn compare(
             wrong = wrong.or(Some(peer.member));
         }
     }
-    let line = LogLine::new(Level::Info, "finished peer corruption check");
-    out.log(line.with("number-of-peers-checked", checked.to_string()));
+    let line = LogLine::info("finished peer corruption check");
+    out.log(line.with("number-of-peers-checked", checked));
     wrong.map(|member| raise_corrupt(member, facts))
 }

@@ -11,7 +11,7 @@ use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{Identity, MemberInfo};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 
 /// Why a member returned no hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,9 +125,9 @@ impl PeerPoll {
             Ok(_) => NoHash::Failed("unexpected response type".to_owned()),
             Err(error) => NoHash::of(error),
         };
-        let line = LogLine::new(Level::Warn, "failed hash kv request")
-            .with("local-member-id", self.identity.member.to_string())
-            .with("requested-revision", self.revision.to_string())
+        let line = LogLine::warn("failed hash kv request")
+            .with("local-member-id", self.identity.member)
+            .with("requested-revision", self.revision)
             .with("remote-peer-endpoint", urls[self.url].as_str())
             .with("error", error.text());
         self.url += 1;

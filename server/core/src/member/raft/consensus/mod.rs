@@ -37,7 +37,7 @@ use crate::member::io::{Note, Output, Outputs, Role};
 use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
 use crate::planted::{Defect, Planted, Stash};
 use crate::proto::raftpb;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::storage::log::{
     EntryKind, HardState, LogDurable, LogEntry, LogNumber, LogWrite, Staged,
 };
@@ -116,7 +116,6 @@ pub(in crate::member) struct Origin<'a> {
 
 /// Raft's view of itself, for white-box checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct RaftView {
     pub term: u64,
     pub vote: u64,
@@ -215,7 +214,7 @@ impl Consensus {
             questions: 0,
             direct_follower_reads: config.direct_follower_reads,
             thrifty: config.thrifty_reads.then(Thrifty::default),
-            defect: config.defect(),
+            defect: config.planted,
         };
         consensus.draw_election_timeout();
         Ok(consensus)
@@ -498,7 +497,7 @@ impl Consensus {
         let took = self.syncing_for(now);
         if took > SYNC_WARNING {
             out.push(Output::LogLine(
-                LogLine::new(Level::Warn, "slow fdatasync")
+                LogLine::warn("slow fdatasync")
                     .with("took", quote::span(took))
                     .with("expected-duration", quote::span(SYNC_WARNING)),
             ));
@@ -822,7 +821,7 @@ fn raft_config(config: &Config, id: MemberId, election_ticks: usize, applied: u6
         applied,
         max_size_per_msg: MAX_SIZE_PER_MESSAGE,
         max_inflight_msgs: inflight_max(config),
-        check_quorum: !config.defect().is(Defect::ReadLeaseNoCheckquorum),
+        check_quorum: !config.planted.is(Defect::ReadLeaseNoCheckquorum),
         pre_vote: config.pre_vote,
         min_election_tick: election_ticks,
         max_election_tick: 2 * election_ticks,
@@ -833,5 +832,5 @@ fn raft_config(config: &Config, id: MemberId, election_ticks: usize, applied: u6
 
 /// The limit on appends in flight to one peer.
 fn inflight_max(config: &Config) -> usize {
-    if config.defect().is(Defect::RaftNoInflightLimit) { TOO_MANY_INFLIGHT } else { MAX_INFLIGHT }
+    if config.planted.is(Defect::RaftNoInflightLimit) { TOO_MANY_INFLIGHT } else { MAX_INFLIGHT }
 }

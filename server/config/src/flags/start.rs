@@ -53,15 +53,15 @@ const SUITES: [&str; 27] = [
 /// The URLs and the initial cluster after all derived defaults.
 #[derive(Debug)]
 pub(super) struct Derived {
-    pub(super) advertise_peer_urls: Vec<String>,
+    pub advertise_peer_urls: Vec<String>,
     /// `None` if `--listen-client-urls` was set without `--advertise-client-urls`.
-    pub(super) advertise_client_urls: Option<Vec<String>>,
-    pub(super) initial_cluster: String,
+    pub advertise_client_urls: Option<Vec<String>>,
+    pub initial_cluster: String,
 }
 
 impl Derived {
     /// Clears the defaults that other flags rule out.
-    pub(super) fn of_flags(settings: &Settings) -> Derived {
+    pub fn of_flags(settings: &Settings) -> Derived {
         let mut derived = Derived::as_given(settings);
         let is_set = |name| !settings.text(name).is_empty();
         let may_be_proxy = matches!(settings.text("proxy"), "on" | "readonly")
@@ -81,7 +81,7 @@ impl Derived {
 
     /// Like `of_flags`. A file may set the client listen URLs without the advertised ones, and may
     /// spell out the default initial cluster next to discovery.
-    pub(super) fn of_file(settings: &Settings) -> Derived {
+    pub fn of_file(settings: &Settings) -> Derived {
         let mut derived = Derived::as_given(settings);
         if discovers(settings) && derived.initial_cluster == DEFAULT_CLUSTER {
             derived.initial_cluster.clear();
@@ -98,7 +98,7 @@ impl Derived {
     }
 
     /// Derives defaults from the member's name and the host's address.
-    pub(super) fn fill_in(&mut self, settings: &Settings, host: DefaultHost) {
+    pub fn fill_in(&mut self, settings: &Settings, host: DefaultHost) {
         let peers = settings.list("listen-peer-urls");
         replace_host(&mut self.advertise_peer_urls, DEFAULT_PEER_URL, peers, host);
         let name = settings.text("name");

@@ -111,11 +111,7 @@ pub(super) struct DatabaseQueue {
 
 impl DatabaseQueue {
     /// Creates the queue from the database's position and size at startup.
-    pub(super) fn new(
-        config: &Config,
-        consistent: (u64, u64),
-        size: DatabaseSize,
-    ) -> DatabaseQueue {
+    pub fn new(config: &Config, consistent: (u64, u64), size: DatabaseSize) -> DatabaseQueue {
         let batch_interval = config.backend_batch_interval;
         let batch_limit = config.backend_batch_limit;
         let mut persistence = DatabaseQueue {
@@ -136,7 +132,7 @@ impl DatabaseQueue {
     }
 
     /// Resets the queue after the database was replaced, discarding unwritten changes.
-    pub(super) fn replaced(&mut self, consistent: (u64, u64), size: DatabaseSize) {
+    pub fn replaced(&mut self, consistent: (u64, u64), size: DatabaseSize) {
         self.size = size;
         self.reclaim = None;
         self.collected.clear();
@@ -149,55 +145,55 @@ impl DatabaseQueue {
     }
 
     /// Index and term of the last entry that the state includes.
-    pub(super) fn consistent(&self) -> (u64, u64) {
+    pub fn consistent(&self) -> (u64, u64) {
         self.consistent
     }
 
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
-    pub(super) fn run_ahead(&mut self, consistent: (u64, u64)) {
+    pub fn run_ahead(&mut self, consistent: (u64, u64)) {
         self.ahead.update(|it| *it = consistent);
         self.is_urgent = true;
     }
 
     /// Index of the last entry that the state includes. Replaying entries up to it has no effect.
-    pub(super) fn consistent_index(&self) -> u64 {
+    pub fn consistent_index(&self) -> u64 {
         self.consistent.0
     }
 
     /// The last index that the database is known to cover.
-    pub(super) fn durable_index(&self) -> u64 {
+    pub fn durable_index(&self) -> u64 {
         self.durable
     }
 
     /// Marks the start of an entry's changes.
-    pub(super) fn begin_entry(&mut self) {
+    pub fn begin_entry(&mut self) {
         self.last_entry_at = self.collected.len();
     }
 
     /// Advances the consistent index after an entry was applied.
-    pub(super) fn advance(&mut self, index: u64, term: u64) {
+    pub fn advance(&mut self, index: u64, term: u64) {
         self.consistent = (index, term);
     }
 
     /// Includes raft's configuration in the next write.
-    pub(super) fn configured(&mut self) {
+    pub fn configured(&mut self) {
         self.conf_changed = true;
     }
 
     /// Writes the batch at the end of this step, as when a compaction starts.
-    pub(super) fn flush_soon(&mut self) {
+    pub fn flush_soon(&mut self) {
         self.is_urgent = true;
     }
 
     /// Adds a changed row to the batch.
-    pub(super) fn record(&mut self, change: BucketChange) {
+    pub fn record(&mut self, change: BucketChange) {
         self.load.add(Load::of(&change));
         self.collected.push(change);
     }
 
     /// Moves the replicated state's changed rows into the batch.
-    pub(super) fn record_rows(&mut self, state: &mut State) {
+    pub fn record_rows(&mut self, state: &mut State) {
         let changes = state.take_rows();
         changes.iter().for_each(|change| self.load.add(Load::of(change)));
         self.collected = concat_changes(std::mem::take(&mut self.collected), changes);
@@ -210,7 +206,7 @@ impl DatabaseQueue {
     }
 
     /// Whether applying must pause until a write becomes durable.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         let backlog = self.backlog();
         let is_full = backlog.bytes >= BACKLOG_BYTES_MAX
             || backlog.changes >= BACKLOG_CHANGES_MAX
@@ -220,7 +216,7 @@ impl DatabaseQueue {
 
     /// Notes that a compaction has rows to remove. A file that has reached its quota needs a
     /// defragmentation anyway, so nothing waits for its sake.
-    pub(super) fn begin_removal(&mut self, quota: u64) {
+    pub fn begin_removal(&mut self, quota: u64) {
         if let Some(reclaim) = &mut self.reclaim {
             reclaim.last_write = None;
         } else if self.size.total_bytes < quota {
@@ -231,25 +227,25 @@ impl DatabaseQueue {
     }
 
     /// Notes that the batch has the last removal of all compactions so far.
-    pub(super) fn end_removal(&mut self) {
+    pub fn end_removal(&mut self) {
         if let Some(reclaim) = &mut self.reclaim {
             reclaim.last_write = Some(DatabaseNumber(self.last_number + 1));
         }
     }
 
     /// Whether an entry of this size must wait for the pages that a compaction is freeing.
-    pub(super) fn awaits_removal(&self, bytes: u64) -> bool {
+    pub fn awaits_removal(&self, bytes: u64) -> bool {
         self.reclaim.is_some_and(|it| self.needed_bytes() + bytes > it.start_bytes + it.spare_bytes)
     }
 
     /// Whether more removals may join the backlog, which may become a single commit.
-    pub(super) fn takes_removals(&self) -> bool {
+    pub fn takes_removals(&self) -> bool {
         let fits = |reclaim: Reclaim| self.backlog().copied_bytes <= reclaim.spare_bytes;
         self.on_the_way.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
     }
 
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
-    pub(super) fn is_due(&mut self, now: Monotonic) -> bool {
+    pub fn is_due(&mut self, now: Monotonic) -> bool {
         if self.load.changes > 0 {
             self.since.get_or_insert(now);
         }
@@ -260,12 +256,12 @@ impl DatabaseQueue {
             || self.load.bytes >= BACKLOG_BYTES_MAX
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         self.since.map(|since| since.after(self.batch_interval))
     }
 
     /// Handles a receipt for durable writes.
-    pub(super) fn received(&mut self, receipt: DatabaseReceipt) {
+    pub fn received(&mut self, receipt: DatabaseReceipt) {
         assert!(receipt.up_to().0 <= self.last_number, "only an issued write becomes durable");
         while let Some(&(number, index, _)) = self.on_the_way.front()
             && number <= receipt.up_to()
@@ -282,7 +278,7 @@ impl DatabaseQueue {
         self.durable = self.durable.max(receipt.consistent_index());
     }
 
-    pub(super) fn resized(&mut self, size: DatabaseSize) {
+    pub fn resized(&mut self, size: DatabaseSize) {
         self.size = size;
     }
 
@@ -293,20 +289,20 @@ impl DatabaseQueue {
 
     /// The database's size: the size in the last receipt plus an estimate for later changes. New
     /// rows fill free pages first.
-    pub(super) fn size(&self) -> DatabaseSize {
+    pub fn size(&self) -> DatabaseSize {
         let total_bytes = self.size.total_bytes.max(self.needed_bytes());
         let in_use_bytes = total_bytes.min(self.size.in_use_bytes + self.backlog().added_bytes);
         DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 
     /// Writes everything that the database lacks, even if that is only the consistent index.
-    pub(super) fn write_changes(&mut self, consensus: &Consensus, out: &mut Outputs) {
+    pub fn write_changes(&mut self, consensus: &Consensus, out: &mut Outputs) {
         let is_partial = self.defect.is(Defect::ApplyCiBeforeData);
         self.write_up_to(is_partial, consensus, out);
     }
 
     /// Like `write_changes`, before a defragmentation.
-    pub(super) fn write_before_copy(&mut self, consensus: &Consensus, out: &mut Outputs) {
+    pub fn write_before_copy(&mut self, consensus: &Consensus, out: &mut Outputs) {
         let is_partial = self.defect.is(Defect::BackendDefragCi);
         self.write_up_to(is_partial, consensus, out);
     }

@@ -37,15 +37,15 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(changes: u64, units: u64) -> Budget {
+    pub fn new(changes: u64, units: u64) -> Budget {
         Budget { changes_left: changes, units_max: units, units: 0 }
     }
 
-    pub(super) fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.changes_left == 0 || self.units >= self.units_max
     }
 
-    pub(super) fn spent(&self) -> u64 {
+    pub fn spent(&self) -> u64 {
         self.units
     }
 
@@ -57,23 +57,23 @@ impl Budget {
 }
 
 impl Compaction {
-    pub(super) fn new(previous: i64, revision: i64) -> Compaction {
+    pub fn new(previous: i64, revision: i64) -> Compaction {
         let hasher = KeyHasher::new(previous, revision);
         Compaction { revision, hasher, is_whole: true, next: Revision::default() }
     }
 
     /// A compaction that was interrupted by a restart.
-    pub(super) fn resumed(previous: i64, revision: i64) -> Compaction {
+    pub fn resumed(previous: i64, revision: i64) -> Compaction {
         Compaction { is_whole: false, ..Compaction::new(previous, revision) }
     }
 
-    pub(super) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.revision
     }
 
     /// Visits changes until the budget is spent, and passes the removed ones to `removed`. Returns
     /// whether the compaction is finished.
-    pub(super) fn advance(
+    pub fn advance(
         &mut self,
         state: &mut StoreState,
         budget: &mut Budget,
@@ -123,7 +123,7 @@ impl Compaction {
     }
 
     /// The hash of a finished compaction; `None` if it was resumed.
-    pub(super) fn hash(&self) -> Option<CompactionHash> {
+    pub fn hash(&self) -> Option<CompactionHash> {
         self.is_whole.then(|| self.hasher.finish())
     }
 }

@@ -45,13 +45,13 @@ pub(super) struct KeyHasher {
 }
 
 impl KeyHasher {
-    pub(super) fn new(compact_revision: i64, revision: i64) -> KeyHasher {
+    pub fn new(compact_revision: i64, revision: i64) -> KeyHasher {
         let hash = crc32c::crc32c(b"key");
         KeyHasher { compact_revision, revision, hash, keep: Keep::Nothing(hash) }
     }
 
     /// Adds a change. `is_newest` says whether it is its key's last one up to the hashed revision.
-    pub(super) fn feed(&mut self, change: &Change, is_newest: impl FnOnce() -> bool) {
+    pub fn feed(&mut self, change: &Change, is_newest: impl FnOnce() -> bool) {
         let main = change.revision().main;
         let is_tombstone_at_compaction = change.is_delete() && main == self.compact_revision;
         if main > self.revision || is_tombstone_at_compaction {
@@ -74,7 +74,7 @@ impl KeyHasher {
         }
     }
 
-    pub(super) fn finish(&self) -> CompactionHash {
+    pub fn finish(&self) -> CompactionHash {
         let hash = match self.keep {
             Keep::Nothing(all) => all,
             Keep::Something => self.hash,

@@ -24,13 +24,13 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) fn with(&self, key: Bytes, value: Bytes) -> KeyValue {
+    pub fn with(&self, key: Bytes, value: Bytes) -> KeyValue {
         let Head { create_revision, mod_revision, version, lease, .. } = *self;
         KeyValue { key, create_revision, mod_revision, version, value, lease }
     }
 
     /// The digest of its pair.
-    pub(super) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         Digest::of(2).u64(self.checksum.into()).i64(self.mod_revision).finish()
     }
 }

@@ -22,20 +22,20 @@ use crate::proto::mvccpb::KeyValue;
 
 #[derive(Clone)]
 pub(super) struct StoreState {
-    pub(super) keys: Index,
-    pub(super) log: Log,
-    pub(super) revision: i64,
-    pub(super) compact_revision: i64,
+    pub keys: Index,
+    pub log: Log,
+    pub revision: i64,
+    pub compact_revision: i64,
     /// The hashes of finished compactions, ascending by revision.
-    pub(super) hashes: Arc<Vec<CompactionHash>>,
+    pub hashes: Arc<Vec<CompactionHash>>,
     /// The last hash computed by any view. It is cached because corruption checks request it
     /// repeatedly, even when there are no writes.
-    pub(super) last_hash: Arc<Mutex<Option<CompactionHash>>>,
+    pub last_hash: Arc<Mutex<Option<CompactionHash>>>,
     /// The first failure to read a stored value through this clone.
-    pub(super) read_failure: OnceLock<String>,
+    pub read_failure: OnceLock<String>,
     /// Whether all puts of a transaction are checked before its ranges, as in etcd 3.5.
-    pub(super) checks_puts_first: bool,
-    pub(super) defect: Planted,
+    pub checks_puts_first: bool,
+    pub defect: Planted,
 }
 
 impl fmt::Debug for StoreState {
@@ -49,7 +49,7 @@ impl fmt::Debug for StoreState {
 }
 
 impl StoreState {
-    pub(super) fn empty() -> StoreState {
+    pub fn empty() -> StoreState {
         StoreState {
             keys: Index::default(),
             log: Log::new(),
@@ -64,14 +64,14 @@ impl StoreState {
     }
 
     /// A response header with only the current revision.
-    pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
+    pub fn header(&self) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision: self.revision, ..Default::default() })
     }
 
     /// The key-value pair of a put. Fails with `Stopped` if its value cannot be read: the member
     /// will find the `read_failure`, and stop.
     #[inline]
-    pub(super) fn read(&self, change: &Change, units: &mut u64) -> Result<KeyValue, ApiError> {
+    pub fn read(&self, change: &Change, units: &mut u64) -> Result<KeyValue, ApiError> {
         let (kv, was_read) = change.read().map_err(|error| {
             let revision = change.revision().main;
             self.read_failure.get_or_init(|| format!("revision {revision}: {error}"));
@@ -82,13 +82,13 @@ impl StoreState {
     }
 
     /// The current version of `key`, if the key exists.
-    pub(super) fn live(&self, key: &[u8]) -> Option<&Change> {
+    pub fn live(&self, key: &[u8]) -> Option<&Change> {
         let newest = self.keys.get(key)?.newest();
         (!newest.is_delete()).then_some(newest)
     }
 
     /// The version of `key` at `revision`. Does not check whether `revision` is compacted.
-    pub(super) fn live_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
+    pub fn live_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         self.put_at(self.keys.get(key)?, revision)
     }
 
@@ -103,12 +103,12 @@ impl StoreState {
     }
 
     /// A change that a key's history names, as a reader finds it once it is superseded.
-    pub(super) fn logged(&self, revision: Revision) -> Cow<'_, Change> {
+    pub fn logged(&self, revision: Revision) -> Cow<'_, Change> {
         self.log.get(revision).expect("a key's changes are in the log")
     }
 
     /// The keys of a range at `revision`, ascending. Adds the number of keys visited to `units`.
-    pub(super) fn live_range<'a, 'k, 'u>(
+    pub fn live_range<'a, 'k, 'u>(
         &'a self,
         range: KeyRange<'k>,
         revision: i64,
@@ -122,12 +122,12 @@ impl StoreState {
     }
 
     /// Counts the keys of a range at `revision`.
-    pub(super) fn count(&self, range: KeyRange<'_>, revision: i64) -> Count {
+    pub fn count(&self, range: KeyRange<'_>, revision: i64) -> Count {
         range.bounds().map(|(start, end)| self.keys.count(start, end, revision)).unwrap_or_default()
     }
 
     /// The revision that a read at `requested` sees.
-    pub(super) fn readable(&self, requested: i64) -> Result<i64, ApiError> {
+    pub fn readable(&self, requested: i64) -> Result<i64, ApiError> {
         if requested > self.revision {
             return Err(ApiError::FutureRevision);
         }
@@ -141,13 +141,13 @@ impl StoreState {
     /// Whether a compaction at `revision` leaves `change` in place: the newest of its key, unless
     /// that is an older tombstone. A tombstone of exactly `revision` stays for watchers that
     /// start there.
-    pub(super) fn survives(&self, change: &Change, revision: i64) -> bool {
+    pub fn survives(&self, change: &Change, revision: i64) -> bool {
         let is_visible = !change.is_delete() || change.revision().main == revision;
         is_visible && self.is_newest_at(change, revision)
     }
 
     /// Whether no change of the same key follows `change` up to `revision`.
-    pub(super) fn is_newest_at(&self, change: &Change, revision: i64) -> bool {
+    pub fn is_newest_at(&self, change: &Change, revision: i64) -> bool {
         let newest = self.keys.get(change.key()).and_then(|history| history.at(revision));
         newest.is_some_and(|newest| newest.revision() == change.revision())
     }

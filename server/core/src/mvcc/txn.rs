@@ -27,7 +27,7 @@ pub(super) struct Path {
 
 impl Path {
     /// All comparisons are made against the state before the transaction.
-    pub(super) fn evaluate(
+    pub fn evaluate(
         state: &StoreState,
         request: &pb::TxnRequest,
         units: &mut u64,
@@ -54,13 +54,13 @@ impl Path {
     }
 
     /// Whether the transaction that is entered next succeeded.
-    pub(super) fn enter(&mut self) -> bool {
+    pub fn enter(&mut self) -> bool {
         self.walked += 1;
         self.outcomes[self.walked - 1]
     }
 
     /// Goes back to the outermost transaction.
-    pub(super) fn rewind(&mut self) {
+    pub fn rewind(&mut self) {
         self.walked = 0;
     }
 }

@@ -20,21 +20,21 @@ pub enum Written {
 pub(super) struct WrittenLog(Option<Vec<Written>>);
 
 impl WrittenLog {
-    pub(super) fn begin(&mut self) {
+    pub fn begin(&mut self) {
         self.0.get_or_insert_default();
     }
 
-    pub(super) fn is_recording(&self) -> bool {
+    pub fn is_recording(&self) -> bool {
         self.0.is_some()
     }
 
-    pub(super) fn add(&mut self, written: impl FnOnce() -> Written) {
+    pub fn add(&mut self, written: impl FnOnce() -> Written) {
         if let Some(log) = &mut self.0 {
             log.push(written());
         }
     }
 
-    pub(super) fn take(&mut self) -> Vec<Written> {
+    pub fn take(&mut self) -> Vec<Written> {
         self.0.as_mut().map(std::mem::take).unwrap_or_default()
     }
 }

@@ -13,17 +13,17 @@ pub(crate) struct Alarms {
 
 impl Alarms {
     /// Builds the set from the alarms in a database.
-    pub(crate) fn from_parts(active: impl IntoIterator<Item = pb::AlarmMember>) -> Alarms {
+    pub fn from_parts(active: impl IntoIterator<Item = pb::AlarmMember>) -> Alarms {
         let active = active.into_iter().map(|alarm| (alarm.alarm, alarm.member_id));
         Alarms { active: active.collect() }
     }
 
     /// Whether this alarm is active for any member.
-    pub(crate) fn is_active(&self, kind: pb::AlarmType) -> bool {
+    pub fn is_active(&self, kind: pb::AlarmType) -> bool {
         self.active.range((kind as i32, 0)..=(kind as i32, u64::MAX)).next().is_some()
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = pb::AlarmMember> {
+    pub fn all(&self) -> impl Iterator<Item = pb::AlarmMember> {
         self.active.iter().map(|&(alarm, member_id)| pb::AlarmMember { member_id, alarm })
     }
 

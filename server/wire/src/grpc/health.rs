@@ -64,7 +64,7 @@ pub(super) enum Question {
 
 impl Question {
     /// Reads the request of one of the service's methods. `Check` refuses to name a service.
-    pub(super) fn of(method: Method, message: Bytes) -> Result<Question, Status> {
+    pub fn of(method: Method, message: Bytes) -> Result<Question, Status> {
         if let Method::HealthList = method {
             return <()>::decode(message).map(|()| Question::List).map_err(unreadable);
         }
@@ -78,7 +78,7 @@ impl Question {
     }
 
     /// The response, with its length prefix.
-    pub(super) fn answer(self, health: Health) -> Bytes {
+    pub fn answer(self, health: Health) -> Bytes {
         let own = HealthResponse { status: health as i32 };
         match self {
             Question::Server => frame(&own),

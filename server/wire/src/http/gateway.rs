@@ -77,12 +77,12 @@ impl Gateway {
     }
 
     /// Converts a JSON request to protobuf.
-    pub(crate) fn request(&self, value: Value) -> serde_json::Result<Bytes> {
+    pub fn request(&self, value: Value) -> serde_json::Result<Bytes> {
         protobuf(&self.input, value)
     }
 
     /// Converts a JSON response to protobuf.
-    pub(crate) fn response(&self, value: Value) -> serde_json::Result<Bytes> {
+    pub fn response(&self, value: Value) -> serde_json::Result<Bytes> {
         protobuf(&self.output, value)
     }
 

@@ -55,11 +55,11 @@ pub(super) struct Inode {
     syncs: Vec<(u64, usize)>,
     latent: Vec<Latent>,
     /// The offset of the last write, unless a crash or an error may have undone it.
-    pub(super) last_write: Option<u64>,
+    pub last_write: Option<u64>,
     /// The handle that holds the lock.
-    pub(super) locked_by: Option<u64>,
+    pub locked_by: Option<u64>,
     /// Open handles.
-    pub(super) handles: u32,
+    pub handles: u32,
 }
 
 /// What happens to a write on its way to the medium.
@@ -89,21 +89,21 @@ fn saved<'a>(undo: &'a mut Vec<u8>, at: &mut Option<usize>, len: usize) -> &'a m
 
 impl Inode {
     /// An empty file that shares the pages that it has in common with `base`.
-    pub(super) fn over(base: Bytes) -> Inode {
+    pub fn over(base: Bytes) -> Inode {
         Inode { pages: Pages::over(base), ..Inode::default() }
     }
 
     /// What a process sees.
-    pub(super) fn pages(&self) -> &Pages {
+    pub fn pages(&self) -> &Pages {
         &self.pages
     }
 
-    pub(super) fn len(&self) -> u64 {
+    pub fn len(&self) -> u64 {
         self.pages.len()
     }
 
     /// Reads up to the end of the file; returns the number of bytes read.
-    pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
+    pub fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
         let size = buffer.len().min(self.len().saturating_sub(offset) as usize);
         self.pages.read(offset, &mut buffer[..size]);
         size
@@ -142,14 +142,7 @@ impl Inode {
     }
 
     /// Writes at `offset`; the device completes the write at `end`.
-    pub(super) fn write(
-        &mut self,
-        offset: u64,
-        data: &[u8],
-        delivery: Delivery,
-        now: u64,
-        end: u64,
-    ) {
+    pub fn write(&mut self, offset: u64, data: &[u8], delivery: Delivery, now: u64, end: u64) {
         self.prune(now);
         self.last_write = Some(offset);
         let touched = sectors(offset, data.len());
@@ -181,7 +174,7 @@ impl Inode {
         self.latent.push(Latent { end, sector, content });
     }
 
-    pub(super) fn set_len(&mut self, len: u64, now: u64, end: u64) {
+    pub fn set_len(&mut self, len: u64, now: u64, end: u64) {
         self.prune(now);
         let len_before = self.len();
         let taken = Some(self.pages.set_len(len));
@@ -189,7 +182,7 @@ impl Inode {
     }
 
     /// The offset and the length of each write that no sync covers.
-    pub(super) fn unsynced(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub fn unsynced(&self) -> impl Iterator<Item = (u64, u64)> {
         let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
         self.journal[synced..].iter().filter_map(|change| match change.kind {
             ChangeKind::Write { offset, len, .. } => Some((offset, len as u64)),
@@ -197,7 +190,7 @@ impl Inode {
         })
     }
 
-    pub(super) fn sync(&mut self, now: u64, end: u64) {
+    pub fn sync(&mut self, now: u64, end: u64) {
         self.prune(now);
         if !self.journal.is_empty() {
             self.syncs.push((end, self.journal.len()));
@@ -205,7 +198,7 @@ impl Inode {
     }
 
     /// Makes the changes that had ended by `at` durable.
-    pub(super) fn write_back(&mut self, at: u64) {
+    pub fn write_back(&mut self, at: u64) {
         let expired = self.journal.iter().take_while(|change| change.end <= at).count();
         if self.syncs.iter().all(|(_, covered)| *covered < expired) {
             self.syncs.push((at, expired));
@@ -213,7 +206,7 @@ impl Inode {
     }
 
     /// Simulates a failed sync: the changes count as durable, but some of their sectors are not.
-    pub(super) fn fail_sync(&mut self, now: u64, end: u64, rng: &mut Stream) {
+    pub fn fail_sync(&mut self, now: u64, end: u64, rng: &mut Stream) {
         self.prune(now);
         let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
         for at in (synced..self.journal.len()).rev() {
@@ -258,7 +251,7 @@ impl Inode {
     }
 
     /// Undoes the operations that had not completed by `at`.
-    pub(super) fn roll_back(&mut self, at: u64) {
+    pub fn roll_back(&mut self, at: u64) {
         while self.journal.last().is_some_and(|change| change.end > at) {
             self.undo_change(self.journal.len() - 1);
             self.journal.pop();
@@ -268,7 +261,7 @@ impl Inode {
     }
 
     /// Moves the end times of operations in flight.
-    pub(super) fn shift(&mut self, shift: Shift) {
+    pub fn shift(&mut self, shift: Shift) {
         let ends = self.journal.iter_mut().map(|change| &mut change.end);
         let ends = ends.chain(self.syncs.iter_mut().map(|(end, _)| end));
         let latent = self.latent.iter_mut().map(|latent| &mut latent.end);
@@ -276,7 +269,7 @@ impl Inode {
     }
 
     /// Simulates a power loss at `at`.
-    pub(super) fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
+    pub fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
         self.roll_back(at);
         let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
         for change in (durable..self.journal.len()).rev() {
@@ -352,18 +345,18 @@ impl Inode {
     }
 
     /// Overwrites bytes on the medium and in the page cache, bypassing the journal.
-    pub(super) fn overwrite(&mut self, offset: u64, data: &[u8]) {
+    pub fn overwrite(&mut self, offset: u64, data: &[u8]) {
         self.pages.write(offset, data);
     }
 
     /// The end times of the changes that a power loss may undo.
-    pub(super) fn volatile_ends(&self) -> impl Iterator<Item = u64> {
+    pub fn volatile_ends(&self) -> impl Iterator<Item = u64> {
         let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
         self.journal[durable..].iter().map(|change| change.end)
     }
 
     /// The offset just past the last nonzero byte.
-    pub(super) fn used(&self) -> u64 {
+    pub fn used(&self) -> u64 {
         self.pages.used()
     }
 }

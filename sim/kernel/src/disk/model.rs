@@ -153,11 +153,11 @@ pub(super) struct Writeback {
 
 impl Writeback {
     /// A sync without pages of a file still sends a block of metadata.
-    pub(super) const LEAST: Writeback = Writeback { requests: 0, bytes: PAGE_BYTES };
+    pub const LEAST: Writeback = Writeback { requests: 0, bytes: PAGE_BYTES };
 
     /// That of writes, each an offset and a length. If they begin a page, the file system also has
     /// to record that this page is in use. An append within the last page needs no such metadata.
-    pub(super) fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
+    pub fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
         let mut begins_page = false;
         let writes =
             writes.inspect(|(at, len)| begins_page |= at.next_multiple_of(PAGE_BYTES) < at + len);
@@ -192,7 +192,7 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// When a writeback that is ready at `now` has passed these limits.
-    pub(super) fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
+    pub fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
         let takes = |amount: u64, per_second: Option<u64>| {
             per_second.map_or(0, |it| (u128::from(amount) * 1_000_000_000 / u128::from(it)) as u64)
         };

@@ -41,12 +41,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn new() -> Names {
+    pub fn new() -> Names {
         Names { dirs: BTreeMap::from([(ROOT, BTreeMap::new())]), changes: Vec::new() }
     }
 
     /// Resolves a path.
-    pub(super) fn find(&self, path: &str) -> io::Result<InodeNumber> {
+    pub fn find(&self, path: &str) -> io::Result<InodeNumber> {
         let mut node = ROOT;
         for name in path.split('/').filter(|name| !name.is_empty()) {
             let dir = self.dirs.get(&node).ok_or(ErrorKind::NotADirectory)?;
@@ -56,7 +56,7 @@ impl Names {
     }
 
     /// The parent directory and the last component of a path.
-    pub(super) fn find_parent<'a>(&self, path: &'a str) -> io::Result<(InodeNumber, &'a str)> {
+    pub fn find_parent<'a>(&self, path: &'a str) -> io::Result<(InodeNumber, &'a str)> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(parent)?;
         match self.is_dir(dir) {
@@ -66,49 +66,43 @@ impl Names {
         }
     }
 
-    pub(super) fn is_dir(&self, node: InodeNumber) -> bool {
+    pub fn is_dir(&self, node: InodeNumber) -> bool {
         self.dirs.contains_key(&node)
     }
 
-    pub(super) fn get(&self, dir: InodeNumber, name: &str) -> Option<InodeNumber> {
+    pub fn get(&self, dir: InodeNumber, name: &str) -> Option<InodeNumber> {
         self.dirs.get(&dir)?.get(name).copied()
     }
 
     /// The entries of a directory, sorted by name.
-    pub(super) fn entries(&self, dir: InodeNumber) -> impl Iterator<Item = (&str, InodeNumber)> {
+    pub fn entries(&self, dir: InodeNumber) -> impl Iterator<Item = (&str, InodeNumber)> {
         self.dirs.get(&dir).into_iter().flatten().map(|(name, node)| (name.as_str(), *node))
     }
 
     /// A new, empty, nameless directory.
-    pub(super) fn add_dir(&mut self, node: InodeNumber) {
+    pub fn add_dir(&mut self, node: InodeNumber) {
         self.dirs.insert(node, BTreeMap::new());
     }
 
     /// A new, empty directory whose name no power loss undoes.
-    pub(super) fn provide_dir(&mut self, dir: InodeNumber, name: &str, node: InodeNumber) {
+    pub fn provide_dir(&mut self, dir: InodeNumber, name: &str, node: InodeNumber) {
         self.add_dir(node);
         self.dirs.entry(dir).or_default().insert(name.to_owned(), node);
     }
 
     /// How many names a node has.
-    pub(super) fn links(&self, node: InodeNumber) -> usize {
+    pub fn links(&self, node: InodeNumber) -> usize {
         self.dirs.values().flat_map(BTreeMap::values).filter(|it| **it == node).count()
     }
 
     /// Links a name to a node, or unlinks it.
-    pub(super) fn set(
-        &mut self,
-        dir: InodeNumber,
-        name: &str,
-        after: Option<InodeNumber>,
-        end: u64,
-    ) {
+    pub fn set(&mut self, dir: InodeNumber, name: &str, after: Option<InodeNumber>, end: u64) {
         let edit = Edit { dir, name: name.to_owned(), before: self.get(dir, name), after };
         self.change(vec![edit], end);
     }
 
     /// Moves a name.
-    pub(super) fn rename(&mut self, from: (InodeNumber, &str), to: (InodeNumber, &str), end: u64) {
+    pub fn rename(&mut self, from: (InodeNumber, &str), to: (InodeNumber, &str), end: u64) {
         let moved = self.get(from.0, from.1);
         let edit = |(dir, name): (InodeNumber, &str), after| {
             let before = self.get(dir, name);
@@ -129,7 +123,7 @@ impl Names {
     }
 
     /// Makes a directory's entries durable at `end`, along with the changes they depend on.
-    pub(super) fn sync(&mut self, dir: InodeNumber, end: u64) {
+    pub fn sync(&mut self, dir: InodeNumber, end: u64) {
         let mut covered: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
         for change in self.changes.iter_mut().rev().skip_while(|change| change.end > end) {
             let touches =
@@ -142,7 +136,7 @@ impl Names {
     }
 
     /// If a file's creation is not durable yet, makes it and all changes before `end` durable then.
-    pub(super) fn commit_creation(&mut self, file: InodeNumber, end: u64) {
+    pub fn commit_creation(&mut self, file: InodeNumber, end: u64) {
         let creates =
             |change: &Change| matches!(&*change.edits, [edit] if edit.after == Some(file));
         if self.changes.iter().any(|change| change.durable > end && creates(change)) {
@@ -151,27 +145,27 @@ impl Names {
     }
 
     /// Makes all changes before `end` durable then.
-    pub(super) fn commit(&mut self, end: u64) {
+    pub fn commit(&mut self, end: u64) {
         let earlier = self.changes.iter_mut().take_while(|change| change.end <= end);
         earlier.for_each(|change| change.durable = change.durable.min(end));
     }
 
     /// Makes all names durable at `end`.
-    pub(super) fn sync_all(&mut self, end: u64) {
+    pub fn sync_all(&mut self, end: u64) {
         for change in &mut self.changes {
             change.durable = change.durable.min(end);
         }
     }
 
     /// Drops changes that are durable by `now`; returns whether there were any.
-    pub(super) fn prune(&mut self, now: u64) -> bool {
+    pub fn prune(&mut self, now: u64) -> bool {
         let before = self.changes.len();
         self.changes.retain(|change| change.durable > now);
         self.changes.len() < before
     }
 
     /// Undoes the operations that had not completed by `at`.
-    pub(super) fn roll_back(&mut self, at: u64) {
+    pub fn roll_back(&mut self, at: u64) {
         while self.changes.last().is_some_and(|change| change.end > at) {
             let change = self.changes.pop().expect("there is a last one");
             self.undo(&change);
@@ -189,7 +183,7 @@ impl Names {
         }
     }
 
-    pub(super) fn shift(&mut self, shift: Shift) {
+    pub fn shift(&mut self, shift: Shift) {
         for change in &mut self.changes {
             shift.apply(&mut change.end);
             shift.apply(&mut change.durable);
@@ -197,19 +191,13 @@ impl Names {
     }
 
     /// The end times of the changes that a power loss may undo.
-    pub(super) fn volatile_ends(&self) -> impl Iterator<Item = u64> {
+    pub fn volatile_ends(&self) -> impl Iterator<Item = u64> {
         let volatile = self.changes.iter().filter(|change| change.durable == u64::MAX);
         volatile.map(|change| change.end)
     }
 
     /// Simulates a power loss at `at`. With a journal, no removal overtakes another.
-    pub(super) fn lose_power(
-        &mut self,
-        at: u64,
-        has_journal: bool,
-        survival: Survival,
-        rng: &mut Stream,
-    ) {
+    pub fn lose_power(&mut self, at: u64, has_journal: bool, survival: Survival, rng: &mut Stream) {
         self.roll_back(at);
         let mut changes = std::mem::take(&mut self.changes);
         changes.retain(|change| change.durable == u64::MAX);
@@ -235,7 +223,7 @@ impl Names {
     }
 
     /// Every node that is reachable by name, now or after a rollback.
-    pub(super) fn reachable(&self) -> BTreeSet<InodeNumber> {
+    pub fn reachable(&self) -> BTreeSet<InodeNumber> {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut queue = vec![ROOT];
         let edits = self.changes.iter().flat_map(|change| &change.edits);
@@ -248,7 +236,7 @@ impl Names {
     }
 
     /// Drops unreachable directories.
-    pub(super) fn retain(&mut self, reachable: &BTreeSet<InodeNumber>) {
+    pub fn retain(&mut self, reachable: &BTreeSet<InodeNumber>) {
         self.dirs.retain(|node, _| reachable.contains(node));
     }
 }

@@ -36,7 +36,7 @@ pub(super) enum Persistence {
 
 impl Survival {
     /// Draws a style. `ends` are the end times of the unsynced changes.
-    pub(super) fn draw(ends: &[u64], rng: &mut Stream) -> Survival {
+    pub fn draw(ends: &[u64], rng: &mut Stream) -> Survival {
         let style = rng.below(10);
         let moment = rng.below(ends.len().max(1) as u64) as usize;
         let at = |survival: fn(u64) -> Survival| {
@@ -53,7 +53,7 @@ impl Survival {
     }
 
     /// The fate of a change that was done at `end`.
-    pub(super) fn of(self, end: u64, rng: &mut Stream) -> Persistence {
+    pub fn of(self, end: u64, rng: &mut Stream) -> Persistence {
         match self {
             Survival::Nothing => Persistence::Lost,
             Survival::Everything => Persistence::Kept,
@@ -68,7 +68,7 @@ impl Survival {
     }
 
     /// How many changes of a file's length survive: they are never reordered among themselves.
-    pub(super) fn lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
+    pub fn lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
         let ordered = persistences
             .iter()
             .take_while(|persistence| **persistence == Persistence::Kept)
@@ -87,7 +87,7 @@ impl Survival {
 
 impl Persistence {
     /// Whether each sector of a change survives. A directory change counts as one sector.
-    pub(super) fn survivors(self, sectors: usize, rng: &mut Stream) -> Vec<bool> {
+    pub fn survivors(self, sectors: usize, rng: &mut Stream) -> Vec<bool> {
         match self {
             Persistence::Kept => vec![true; sectors],
             Persistence::Lost => vec![false; sectors],

@@ -29,26 +29,26 @@ const WRITEBACK_NS: u64 = 35_000_000_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct User {
     /// Watch for its nth operation of these kinds from now; `seen` gets the start and end times.
-    pub(super) awaited: Option<(&'static [Kind], u32)>,
-    pub(super) seen: Option<(u64, u64)>,
+    pub awaited: Option<(&'static [Kind], u32)>,
+    pub seen: Option<(u64, u64)>,
     /// The number of its operations other than file reads.
-    pub(super) changes: u64,
+    pub changes: u64,
 }
 
 /// Faults that wait for the next operation, or last until recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
-    pub(super) next_sync: bool,
-    pub(super) next_write: bool,
-    pub(super) next_read: bool,
-    pub(super) full: bool,
-    pub(super) read_only: bool,
-    pub(super) lost_write: bool,
-    pub(super) misdirected_write: bool,
-    pub(super) syncs_lie: bool,
-    pub(super) names_lie: bool,
-    pub(super) names_only: bool,
-    pub(super) hung_since: Option<u64>,
+    pub next_sync: bool,
+    pub next_write: bool,
+    pub next_read: bool,
+    pub full: bool,
+    pub read_only: bool,
+    pub lost_write: bool,
+    pub misdirected_write: bool,
+    pub syncs_lie: bool,
+    pub names_lie: bool,
+    pub names_only: bool,
+    pub hung_since: Option<u64>,
 }
 
 /// The number of operations affected by faults, by effect.
@@ -69,21 +69,21 @@ pub struct FaultCounts {
 #[derive(Clone, Debug)]
 pub(super) struct State {
     /// Incremented when a process ends, which invalidates older handles.
-    pub(super) epoch: u64,
-    pub(super) queue: Queue,
-    pub(super) faults: Faults,
-    pub(super) fault_counts: FaultCounts,
-    pub(super) users: Vec<User>,
-    pub(super) writes_back: bool,
-    pub(super) names: Names,
-    pub(super) has_journal: bool,
+    pub epoch: u64,
+    pub queue: Queue,
+    pub faults: Faults,
+    pub fault_counts: FaultCounts,
+    pub users: Vec<User>,
+    pub writes_back: bool,
+    pub names: Names,
+    pub has_journal: bool,
     /// How long reads beside the lanes have taken, while they are metered.
-    pub(super) metered_ns: Option<u64>,
+    pub metered_ns: Option<u64>,
     /// The content with which new files share their pages.
-    pub(super) base: Bytes,
+    pub base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
-    pub(super) files: BTreeMap<InodeNumber, Inode>,
-    pub(super) attributes: BTreeMap<InodeNumber, Attributes>,
+    pub files: BTreeMap<InodeNumber, Inode>,
+    pub attributes: BTreeMap<InodeNumber, Attributes>,
     /// The newest file or directory. Numbers are never reused.
     last_node: InodeNumber,
     pub fault_rng: Stream,
@@ -148,7 +148,7 @@ fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) ->
 }
 
 impl State {
-    pub(super) fn new(times: DiskTimes, mut rng: Stream) -> State {
+    pub fn new(times: DiskTimes, mut rng: Stream) -> State {
         let fault_rng = rng.split();
         State {
             epoch: 0,
@@ -174,7 +174,7 @@ impl State {
     }
 
     /// Keeps only what was counted and traced.
-    pub(super) fn wipe(&mut self, rng: Stream) {
+    pub fn wipe(&mut self, rng: Stream) {
         let model = self.queue.model.take();
         *self = State {
             epoch: self.epoch + 1,
@@ -190,11 +190,11 @@ impl State {
         self.queue.serve(self.users.len());
     }
 
-    pub(super) fn reseed(&mut self, seed: u64) {
+    pub fn reseed(&mut self, seed: u64) {
         self.fault_rng = Streams::new(seed).stream("disk");
     }
 
-    pub(super) fn add_user(&mut self) -> usize {
+    pub fn add_user(&mut self) -> usize {
         self.users.push(User::default());
         self.queue.serve(self.users.len());
         self.users.len() - 1
@@ -254,29 +254,29 @@ impl State {
         if self.faults.full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    pub(super) fn file(&self, node: InodeNumber) -> &Inode {
+    pub fn file(&self, node: InodeNumber) -> &Inode {
         self.files.get(&node).expect("an open or named file is in the table")
     }
 
-    pub(super) fn file_mut(&mut self, node: InodeNumber) -> &mut Inode {
+    pub fn file_mut(&mut self, node: InodeNumber) -> &mut Inode {
         self.files.get_mut(&node).expect("an open or named file is in the table")
     }
 
     /// The file at a path.
-    pub(super) fn find_file(&self, path: &str) -> io::Result<InodeNumber> {
+    pub fn find_file(&self, path: &str) -> io::Result<InodeNumber> {
         let node = self.names.find(path)?;
         if self.names.is_dir(node) { Err(ErrorKind::IsADirectory.into()) } else { Ok(node) }
     }
 
     /// Opens a file; returns it and the new handle's number.
-    pub(super) fn open(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+    pub fn open(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let node = self.find_file(path)?;
         self.name_operation(1, path);
         self.require_writable()?;
         Ok((node, self.add_handle(node)))
     }
 
-    pub(super) fn add_handle(&mut self, node: InodeNumber) -> u64 {
+    pub fn add_handle(&mut self, node: InodeNumber) -> u64 {
         self.file_mut(node).handles += 1;
         self.handles += 1;
         self.handles
@@ -292,7 +292,7 @@ impl State {
         Ok((dir, name, self.name_operation(2, path)))
     }
 
-    pub(super) fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
+    pub fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let (dir, name, end) = self.new_name(path)?;
         self.collect();
         let node = self.new_node();
@@ -301,7 +301,7 @@ impl State {
         Ok((node, self.add_handle(node)))
     }
 
-    pub(super) fn create_dir_all(&mut self, path: &str) -> io::Result<()> {
+    pub fn create_dir_all(&mut self, path: &str) -> io::Result<()> {
         let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
         for path in ends.map(|end| &path[..end]).filter(|path| !path.is_empty()) {
             let (dir, name) = self.names.find_parent(path)?;
@@ -320,7 +320,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn provide_dir(&mut self, path: &str) {
+    pub fn provide_dir(&mut self, path: &str) {
         let mut dir = ROOT;
         for name in path.split('/') {
             dir = match self.names.get(dir, name) {
@@ -335,14 +335,14 @@ impl State {
         }
     }
 
-    pub(super) fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
+    pub fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
         let node = self.find_file(from)?;
         let (dir, name, end) = self.new_name(to)?;
         self.names.set(dir, name, Some(node), end);
         Ok(())
     }
 
-    pub(super) fn sync_all(&mut self) -> io::Result<()> {
+    pub fn sync_all(&mut self) -> io::Result<()> {
         let dirty = self.files.iter().filter(|(_, it)| it.volatile_ends().next().is_some());
         Vec::from_iter(dirty.map(|(node, _)| *node))
             .into_iter()
@@ -354,7 +354,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+    pub fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let moved = self.names.find(from)?;
         let from_parent = self.names.find_parent(from)?;
         let to_parent = self.names.find_parent(to)?;
@@ -380,7 +380,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, path: &str) -> io::Result<()> {
+    pub fn remove(&mut self, path: &str) -> io::Result<()> {
         self.find_file(path)?;
         self.require_writable()?;
         let (dir, name) = self.names.find_parent(path)?;
@@ -389,7 +389,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn remove_dir_all(&mut self, path: &str) -> io::Result<()> {
+    pub fn remove_dir_all(&mut self, path: &str) -> io::Result<()> {
         let node = match self.names.find(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             other => other?,
@@ -414,7 +414,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn list(&mut self, path: &str) -> io::Result<Vec<String>> {
+    pub fn list(&mut self, path: &str) -> io::Result<Vec<String>> {
         let node = self.names.find(path)?;
         if !self.names.is_dir(node) {
             return Err(ErrorKind::NotADirectory.into());
@@ -423,7 +423,7 @@ impl State {
         Ok(self.names.entries(node).map(|(name, _)| name.to_owned()).collect())
     }
 
-    pub(super) fn sync_dir(&mut self, path: &str) -> io::Result<()> {
+    pub fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let node = self.names.find(path)?;
         let waits = self.queue.throttle(|| Writeback::LEAST);
         let end = self.operation_after(waits, Kind::Sync, &[8], path.as_bytes());
@@ -438,18 +438,13 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn read(
-        &mut self,
-        node: InodeNumber,
-        offset: u64,
-        buffer: &mut [u8],
-    ) -> io::Result<usize> {
+    pub fn read(&mut self, node: InodeNumber, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
         self.operation(Kind::Read, &[9, node as u64, offset], &buffer[..size]);
         self.end_read(size)
     }
 
-    pub(super) fn read_beside(
+    pub fn read_beside(
         &mut self,
         node: InodeNumber,
         offset: u64,
@@ -468,7 +463,7 @@ impl State {
         Ok(size)
     }
 
-    pub(super) fn write(&mut self, node: InodeNumber, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub fn write(&mut self, node: InodeNumber, offset: u64, data: &[u8]) -> io::Result<()> {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
@@ -499,7 +494,7 @@ impl State {
         }
     }
 
-    pub(super) fn set_len(&mut self, node: InodeNumber, len: u64) -> io::Result<()> {
+    pub fn set_len(&mut self, node: InodeNumber, len: u64) -> io::Result<()> {
         if len > LENGTH_MAX {
             return Err(ErrorKind::FileTooLarge.into());
         }
@@ -513,7 +508,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
+    pub fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
         let waits = self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()));
         let end = self.operation_after(waits, Kind::Sync, &[12, node as u64], &[]);
         self.require_writable()?;
@@ -533,7 +528,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn try_lock(&mut self, node: InodeNumber, handle: u64) -> io::Result<()> {
+    pub fn try_lock(&mut self, node: InodeNumber, handle: u64) -> io::Result<()> {
         let inode = self.file_mut(node);
         match inode.locked_by {
             Some(holder) if holder != handle => Err(ErrorKind::WouldBlock.into()),
@@ -544,7 +539,7 @@ impl State {
         }
     }
 
-    pub(super) fn close(&mut self, node: InodeNumber, handle: u64) {
+    pub fn close(&mut self, node: InodeNumber, handle: u64) {
         let inode = self.file_mut(node);
         inode.handles -= 1;
         if inode.locked_by == Some(handle) {
@@ -579,14 +574,14 @@ impl State {
         self.files.values_mut().for_each(Inode::close_handles);
     }
 
-    pub(super) fn kill(&mut self, at: u64) {
+    pub fn kill(&mut self, at: u64) {
         let done = self.effective(at);
         self.names.roll_back(done);
         self.files.values_mut().for_each(|file| file.roll_back(done));
         self.end_process(at);
     }
 
-    pub(super) fn lose_power(&mut self, at: u64) {
+    pub fn lose_power(&mut self, at: u64) {
         let done = self.effective(at);
         self.kill(at);
         self.faults.read_only = false;
@@ -613,7 +608,7 @@ impl State {
         }
     }
 
-    pub(super) fn recover(&mut self, now: u64) -> u64 {
+    pub fn recover(&mut self, now: u64) -> u64 {
         let was_slow = self.queue.recover();
         self.faults.full = false;
         self.faults.read_only = false;
@@ -664,7 +659,7 @@ impl State {
 
     /// Copies the files and directories of `other`, but not its clock or counters. No process may
     /// have this disk open.
-    pub(super) fn take_content(&mut self, other: &State) {
+    pub fn take_content(&mut self, other: &State) {
         self.names = other.names.clone();
         self.files.clone_from(&other.files);
         self.attributes.clone_from(&other.attributes);
@@ -676,7 +671,7 @@ impl State {
 
     /// Removes the `missing` names from `dir` and makes everything durable. No process may have
     /// this disk open.
-    pub(super) fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
+    pub fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
         let begun = self.queue.now();
         let end = self.queue.free_at();
         for name in missing {

@@ -99,13 +99,13 @@ struct Lane {
 /// has a model and no fault.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
-    pub(super) times: DiskTimes,
-    pub(super) sync_fault: Option<OperationTime>,
+    pub times: DiskTimes,
+    pub sync_fault: Option<OperationTime>,
     /// Bytes per second.
-    pub(super) bandwidth_fault: Option<u64>,
+    pub bandwidth_fault: Option<u64>,
     /// Requests per second.
-    pub(super) iops_fault: Option<u64>,
-    pub(super) model: Option<DiskModel>,
+    pub iops_fault: Option<u64>,
+    pub model: Option<DiskModel>,
     throttle: Throttle,
     rng: Stream,
     now: u64,
@@ -118,10 +118,10 @@ pub(super) struct Queue {
 /// The time slot of an operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    pub(super) begun: u64,
-    pub(super) end: u64,
+    pub begun: u64,
+    pub end: u64,
     /// The delay that it imposes on the other lane's operations.
-    pub(super) delays: Option<Shift>,
+    pub delays: Option<Shift>,
 }
 
 /// Reschedules the operations that end after `since`.
@@ -135,7 +135,7 @@ pub(super) enum Shift {
 
 impl Shift {
     /// Shifts an end time. `u64::MAX` (never) is left alone.
-    pub(super) fn apply(self, moment: &mut u64) {
+    pub fn apply(self, moment: &mut u64) {
         match self {
             _ if *moment == u64::MAX => {}
             Shift::Later { since, by } if *moment > since => *moment += by,
@@ -148,7 +148,7 @@ impl Shift {
 }
 
 impl Queue {
-    pub(super) fn new(times: DiskTimes, rng: Stream) -> Queue {
+    pub fn new(times: DiskTimes, rng: Stream) -> Queue {
         Queue {
             times,
             sync_fault: None,
@@ -163,31 +163,31 @@ impl Queue {
         }
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub fn now(&self) -> u64 {
         self.now
     }
 
     /// The user that is issuing operations.
-    pub(super) fn user(&self) -> usize {
+    pub fn user(&self) -> usize {
         self.lane / LANES
     }
 
     /// Makes lanes for so many users.
-    pub(super) fn serve(&mut self, users: usize) {
+    pub fn serve(&mut self, users: usize) {
         self.lanes.resize(users * LANES, Lane::default());
     }
 
     /// When the device completes all queued operations.
-    pub(super) fn free_at(&self) -> u64 {
+    pub fn free_at(&self) -> u64 {
         self.lanes.iter().map(|lane| lane.busy_until).max().unwrap_or(0)
     }
 
     /// When the lane's last operation since `begin` ends.
-    pub(super) fn last_end(&self, lane: usize) -> u64 {
+    pub fn last_end(&self, lane: usize) -> u64 {
         self.lanes[lane].last_end
     }
 
-    pub(super) fn begin(&mut self, lane: usize, now: u64) {
+    pub fn begin(&mut self, lane: usize, now: u64) {
         assert!(now >= self.now, "a disk's time does not go back");
         self.now = now;
         self.lane = lane;
@@ -200,7 +200,7 @@ impl Queue {
     }
 
     /// Whether a fault changes how long such an operation takes.
-    pub(super) fn is_slowed(&self, kind: Kind) -> bool {
+    pub fn is_slowed(&self, kind: Kind) -> bool {
         match kind {
             Kind::Sync => self.sync_fault.is_some() || self.iops_fault.is_some(),
             Kind::Read | Kind::Write => self.bandwidth_fault.is_some(),
@@ -209,14 +209,14 @@ impl Queue {
     }
 
     /// The longest that a read takes if it has the device to itself, without the tail.
-    pub(super) fn read_ns(&self, bytes: usize) -> u64 {
+    pub fn read_ns(&self, bytes: usize) -> u64 {
         let OperationTime { max_ns, ns_per_kib, .. } = self.times.read;
         let limited = self.bandwidth_fault.map_or(0, |it| bytes as u64 * 1_000_000_000 / it.max(1));
         max_ns + limited.max(ns_per_kib * bytes.div_ceil(1024) as u64)
     }
 
     /// How long a sync that is issued now waits for the limits on IOPS and bandwidth.
-    pub(super) fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
+    pub fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
         let mut limits = self
             .model
             .as_ref()
@@ -233,7 +233,7 @@ impl Queue {
         self.throttle.admit(issued, writeback(), &limits) - issued
     }
 
-    pub(super) fn usage(&self) -> DiskUsage {
+    pub fn usage(&self) -> DiskUsage {
         let usual = self.model.as_ref().and_then(|model| model.sync.clone());
         let sync = self
             .sync_fault
@@ -246,7 +246,7 @@ impl Queue {
 
     /// Queues an operation after the one that each other lane has in flight when it is issued. It
     /// takes `waits_ns` longer than it would.
-    pub(super) fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
+    pub fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let time = match kind {
             Kind::Read => self.times.read,
             Kind::Write => self.times.write,
@@ -285,7 +285,7 @@ impl Queue {
         Slot { begun, end, delays }
     }
 
-    pub(super) fn shift(&mut self, shift: Shift) {
+    pub fn shift(&mut self, shift: Shift) {
         for lane in &mut self.lanes {
             let moments = [&mut lane.busy_until, &mut lane.last_end];
             moments.into_iter().chain(&mut lane.ends).for_each(|moment| shift.apply(moment));
@@ -293,7 +293,7 @@ impl Queue {
     }
 
     /// Empties the queue.
-    pub(super) fn clear(&mut self, now: u64) {
+    pub fn clear(&mut self, now: u64) {
         self.now = self.now.max(now);
         let now = self.now;
         self.lanes.fill(Lane { busy_until: now, last_end: now, ends: vec![] });
@@ -301,7 +301,7 @@ impl Queue {
     }
 
     /// Ends the faults that slow the disk down. Returns whether there was one.
-    pub(super) fn recover(&mut self) -> bool {
+    pub fn recover(&mut self) -> bool {
         let was_slow = self.sync_fault.take().is_some() | self.bandwidth_fault.take().is_some();
         let was_limited = self.iops_fault.take().is_some();
         if was_limited {

@@ -37,7 +37,7 @@ pub(super) enum InitialError {
 
 impl InitialCluster {
     /// Reads `name=url,...`. An item without `=` is a member with an empty URL, and so an error.
-    pub(super) fn parse(text: &str) -> Result<InitialCluster, UrlError> {
+    pub fn parse(text: &str) -> Result<InitialCluster, UrlError> {
         let mut texts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let (name, url) = item.split_once('=').unwrap_or((item, ""));
@@ -51,19 +51,19 @@ impl InitialCluster {
     }
 
     /// A single-member cluster.
-    pub(super) fn single(name: &str, urls: Vec<Url>) -> InitialCluster {
+    pub fn single(name: &str, urls: Vec<Url>) -> InitialCluster {
         InitialCluster { members: BTreeMap::from([(name.to_owned(), urls)]) }
     }
 
     /// A member's URLs, sorted.
-    pub(super) fn urls(&self, name: &str) -> Result<Vec<String>, InitialError> {
+    pub fn urls(&self, name: &str) -> Result<Vec<String>, InitialError> {
         let urls = self.members.get(name);
         let urls = urls.ok_or_else(|| InitialError::NoLocalName(name.to_owned()))?;
         Ok(url::print(urls))
     }
 
     /// Checks that no URL is listed twice, by the same member or by different ones.
-    pub(super) fn check_urls_differ(&self) -> Result<(), InitialError> {
+    pub fn check_urls_differ(&self) -> Result<(), InitialError> {
         let mut seen = BTreeSet::new();
         let mut urls = self.members.values().flatten();
         if urls.all(|url| seen.insert(url.to_string())) {
@@ -73,7 +73,7 @@ impl InitialCluster {
     }
 
     /// The members with their IDs, ascending.
-    pub(super) fn identify(&self, token: &str) -> Result<Vec<MemberInfo>, InitialError> {
+    pub fn identify(&self, token: &str) -> Result<Vec<MemberInfo>, InitialError> {
         let mut members: BTreeMap<MemberId, MemberInfo> = BTreeMap::new();
         for (name, urls) in &self.members {
             let peer_urls = url::print(urls);

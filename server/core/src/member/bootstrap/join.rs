@@ -12,9 +12,9 @@ use crate::version::Version;
 /// The cluster that answered.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Existing {
-    pub(super) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// Ascending by id.
-    pub(super) members: Vec<MemberInfo>,
+    pub members: Vec<MemberInfo>,
 }
 
 impl Existing {
@@ -35,26 +35,26 @@ impl Existing {
 /// Gives the listed members the IDs of the existing ones with the same URLs.
 #[derive(Clone, Debug)]
 pub(super) struct Matching {
-    pub(super) existing: Existing,
+    pub existing: Existing,
     /// Ascending by computed ID; their IDs are replaced as they are found.
-    pub(super) listed: Vec<MemberInfo>,
+    pub listed: Vec<MemberInfo>,
     /// Indexes of the existing member and the listed member to compare next.
     at: (usize, usize),
     /// The comparison of these two, while it waits for a host name.
-    pub(super) comparison: Option<Comparison>,
+    pub comparison: Option<Comparison>,
     /// All comparisons share one deadline.
     until: Monotonic,
     last_error: String,
 }
 
 impl Matching {
-    pub(super) fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
+    pub fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
         let at = (0, 0);
         Matching { existing, listed, at, comparison: None, until, last_error: String::new() }
     }
 
     /// Compares until all members match, one has no match, or a host name has to be waited for.
-    pub(super) fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
+    pub fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
         if self.existing.members.len() != self.listed.len() {
             return Progress::Different(self.existing.invalid("member count is unequal"));
         }
@@ -90,8 +90,8 @@ impl Matching {
 /// The cluster version that one member reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PeerVersion {
-    pub(super) member: MemberId,
-    pub(super) cluster_version: String,
+    pub member: MemberId,
+    pub cluster_version: String,
 }
 
 /// Whether a member of version `local` may join: no reported version is outside the allowed range,

@@ -51,20 +51,20 @@ enum Lookup {
 
 impl Comparison {
     /// Begins to compare two lists, whose order does not matter. Gives up on names at `until`.
-    pub(super) fn new(left: &[String], right: &[String], until: Monotonic) -> Comparison {
+    pub fn new(left: &[String], right: &[String], until: Monotonic) -> Comparison {
         let urls = to_resolve(left, right);
         Comparison { urls, resolved: Vec::new(), lookup: Lookup::Due, until }
     }
 
     /// Takes the result of `Progress::Resolve`.
-    pub(super) fn resolved(&mut self, resolution: Resolution) {
+    pub fn resolved(&mut self, resolution: Resolution) {
         if matches!(self.lookup, Lookup::InFlight) {
             self.lookup = Lookup::Answered(resolution);
         }
     }
 
     /// When `advance` is due at the latest.
-    pub(super) fn deadline(&self) -> Monotonic {
+    pub fn deadline(&self) -> Monotonic {
         match self.lookup {
             Lookup::Failed { retry, .. } => retry.min(self.until),
             _ => self.until,
@@ -72,7 +72,7 @@ impl Comparison {
     }
 
     /// Continues as far as possible, and appends etcd's log lines to `lines`.
-    pub(super) fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
+    pub fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
         let urls = match self.urls.clone() {
             Ok(urls) => urls,
             Err(why) => return Progress::Different(why),

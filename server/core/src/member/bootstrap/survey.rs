@@ -10,10 +10,10 @@ use crate::time::Monotonic;
 /// A request in flight.
 #[derive(Debug)]
 pub(super) struct InFlight {
-    pub(super) id: CallId,
-    pub(super) url: String,
-    pub(super) call: PeerCall,
-    pub(super) deadline: Monotonic,
+    pub id: CallId,
+    pub url: String,
+    pub call: PeerCall,
+    pub deadline: Monotonic,
 }
 
 impl InFlight {
@@ -27,7 +27,7 @@ impl InFlight {
     }
 
     /// The log line for a failed member list request.
-    pub(super) fn fetch_line(&self, unusable: Result<PeerAnswer, PeerCallError>) -> LogLine {
+    pub fn fetch_line(&self, unusable: Result<PeerAnswer, PeerCallError>) -> LogLine {
         let (text, error) = match unusable {
             Err(PeerCallError::Unreachable(error)) => ("failed to get cluster response", error),
             other => ("failed to unmarshal cluster response", unreadable(other)),
@@ -47,14 +47,14 @@ fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
 /// The current member and URL of a poll.
 #[derive(Debug, Default)]
 pub(super) struct PeerPoll {
-    pub(super) member: usize,
+    pub member: usize,
     url: usize,
     last_error: String,
 }
 
 impl PeerPoll {
     /// The next URL to try. Logs each member whose URLs have all failed.
-    pub(super) fn next_url(
+    pub fn next_url(
         &mut self,
         members: &[MemberInfo],
         unheard: &str,
@@ -75,12 +75,12 @@ impl PeerPoll {
     }
 
     /// Advances to the next member.
-    pub(super) fn next_member(&mut self) {
+    pub fn next_member(&mut self) {
         *self = PeerPoll { member: self.member + 1, ..PeerPoll::default() };
     }
 
     /// Advances to the next URL after a failure, and returns the line to log.
-    pub(super) fn skip_url(
+    pub fn skip_url(
         &mut self,
         in_flight: &InFlight,
         member: MemberId,

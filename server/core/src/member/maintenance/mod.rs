@@ -43,7 +43,7 @@ pub(super) struct Maintenance {
 
 impl Maintenance {
     /// Creates the tasks at startup, from the recovered state.
-    pub(super) fn new(
+    pub fn new(
         config: &Config,
         identity: Identity,
         recovered: &Recovered,
@@ -67,7 +67,7 @@ impl Maintenance {
     }
 
     /// Logs the purge settings, and purges the files that an earlier process left.
-    pub(super) fn begin_purging(&mut self, config: &Config, now: Monotonic, out: &mut Outputs) {
+    pub fn begin_purging(&mut self, config: &Config, now: Monotonic, out: &mut Outputs) {
         let Config { max_snapshots, max_wals, .. } = *config;
         if max_snapshots.max(max_wals) == 0 {
             return;
@@ -92,7 +92,7 @@ impl Maintenance {
     }
 
     /// Purges excess files if that is due.
-    pub(super) fn purge_timer(&mut self, now: Monotonic, out: &mut Outputs) {
+    pub fn purge_timer(&mut self, now: Monotonic, out: &mut Outputs) {
         if self.purge_at.is_some_and(|at| at <= now) {
             self.purge_at = Some(now.after(PURGE_INTERVAL));
             out.push(Output::Snapshot(SnapshotTask::Purge));

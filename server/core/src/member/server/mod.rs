@@ -138,7 +138,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn next_deadline(&self) -> Monotonic {
+    pub fn next_deadline(&self) -> Monotonic {
         if self.is_gathering { Monotonic::ZERO } else { self.wake_at }
     }
 }
@@ -167,7 +167,7 @@ pub(super) struct Start {
 
 impl Start {
     /// Reads the database.
-    pub(super) fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
+    pub fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
         let recovered = Recovered::load(&self.database.image, config).map_err(|error| Stop {
             exit_code: 2,
             reason: format!("failed to recover from the database: {error}"),
@@ -208,7 +208,7 @@ impl Start {
 const APPLY_SLICE: usize = 1_000;
 
 impl Server {
-    pub(super) fn new(
+    pub fn new(
         config: Config,
         seed: [u8; 32],
         mut start: Start,
@@ -301,12 +301,12 @@ impl Server {
         (self.config.election_timeout_ms / self.config.heartbeat_interval_ms) as usize
     }
 
-    pub(super) fn cluster_id(&self) -> ClusterId {
+    pub fn cluster_id(&self) -> ClusterId {
         self.identity.cluster
     }
 
     /// The headers that this member sends to peers.
-    pub(super) fn peer_header(&self, to: Option<MemberId>) -> PeerHeader {
+    pub fn peer_header(&self, to: Option<MemberId>) -> PeerHeader {
         PeerHeader {
             from: self.id(),
             to,
@@ -317,7 +317,7 @@ impl Server {
         }
     }
 
-    pub(super) fn id(&self) -> MemberId {
+    pub fn id(&self) -> MemberId {
         self.identity.member
     }
 
@@ -326,7 +326,7 @@ impl Server {
     }
 
     /// Handles an input when more are ready, batching requests.
-    pub(super) fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
+    pub fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
         if !matches!(input, Input::Request { .. }) || self.pace.wake_at <= now.monotonic {
             return self.step(now, input, out);
         }
@@ -334,7 +334,7 @@ impl Server {
         self.take(now, input, out);
     }
 
-    pub(super) fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
+    pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         // Flush gathered requests first, before this input can change the leader.
         if std::mem::take(&mut self.pace.is_gathering) {
             self.start_reads(now, out);
@@ -780,7 +780,7 @@ impl Server {
     }
 
     /// Replaces the random seed.
-    pub(super) fn reseed(&mut self, seed: [u8; 32]) {
+    pub fn reseed(&mut self, seed: [u8; 32]) {
         let [timeouts, jitter, logins, _] = entropy(seed);
         self.consensus.reseed(timeouts);
         self.hub.reseed(jitter);

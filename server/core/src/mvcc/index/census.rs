@@ -24,7 +24,7 @@ pub(super) struct Census {
 }
 
 impl Census {
-    pub(super) fn of(node: &IndexNode, changed: i64) -> Census {
+    pub fn of(node: &IndexNode, changed: i64) -> Census {
         let (keys, live) = match node {
             IndexNode::Leaf(leaf) => {
                 let live = leaf.items.iter().filter(|history| !history.newest().is_delete());
@@ -39,7 +39,7 @@ impl Census {
     }
 
     /// Counts the first change of a key.
-    pub(super) fn add(&mut self, first: &Change) {
+    pub fn add(&mut self, first: &Change) {
         self.keys += 1;
         self.live += u64::from(!first.is_delete());
         self.changed = self.changed.max(first.revision().main);

@@ -35,17 +35,17 @@ pub(super) struct Index {
 
 impl Index {
     /// The number of histories.
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.root.census.keys as usize
     }
 
     /// Whether it stays in the CPU's cache, so that prefetching would only cost.
-    pub(super) fn is_small(&self) -> bool {
+    pub fn is_small(&self) -> bool {
         self.len() <= 1_000
     }
 
     /// The number of keys that exist now.
-    pub(super) fn live(&self) -> u64 {
+    pub fn live(&self) -> u64 {
         self.root.census.live
     }
 
@@ -64,7 +64,7 @@ impl Index {
         }
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&History> {
+    pub fn get(&self, key: &[u8]) -> Option<&History> {
         let (leaf, _) = self.leaf(key);
         leaf.find(key).ok().map(|at| &leaf.items[at])
     }
@@ -73,7 +73,7 @@ impl Index {
     /// cache misses in a row; here all keys descend in lockstep, so that their misses overlap (Chen
     /// et al., "Improving hash join performance through prefetching", 2004). Returns the histories
     /// that are likely theirs.
-    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<&History> {
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<&History> {
         let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root.node)).collect();
         // All leaves have the same depth.
         while let Some((_, IndexNode::Branch { .. })) = cursors.first() {
@@ -95,7 +95,7 @@ impl Index {
     }
 
     /// The history of a key. Only `append` may change its newest change, which the census counts.
-    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
+    pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
         let mut node = &mut self.root.node;
         loop {
             match Arc::make_mut(node) {
@@ -108,11 +108,7 @@ impl Index {
     }
 
     /// Adds a change that is later than all others. `make` is given the key's newest change.
-    pub(super) fn append(
-        &mut self,
-        key: &[u8],
-        make: impl FnOnce(Option<&Change>) -> Change,
-    ) -> Change {
+    pub fn append(&mut self, key: &[u8], make: impl FnOnce(Option<&Change>) -> Change) -> Change {
         let Some(history) = self.get_mut(key) else {
             let change = make(None);
             self.insert(History::new(change.clone()));
@@ -137,7 +133,7 @@ impl Index {
     }
 
     /// Removes the history of a deleted key.
-    pub(super) fn remove(&mut self, key: &[u8]) {
+    pub fn remove(&mut self, key: &[u8]) {
         self.root.remove(key);
         while let IndexNode::Branch { children, .. } = &*self.root.node
             && let [only] = &children[..]
@@ -149,7 +145,7 @@ impl Index {
     }
 
     /// The histories from the key `start` up to `end`, ascending.
-    pub(super) fn range<'a, 'k>(
+    pub fn range<'a, 'k>(
         &'a self,
         start: &'k [u8],
         end: Bound<&'k [u8]>,

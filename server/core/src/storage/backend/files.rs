@@ -85,24 +85,24 @@ pub(super) struct NewFile {
 
 impl NewFile {
     /// Creates the file, replacing any leftover from an earlier attempt.
-    pub(super) fn create(disk: &dyn Disk, path: String) -> Result<NewFile, Cause> {
+    pub fn create(disk: &dyn Disk, path: String) -> Result<NewFile, Cause> {
         remove(disk, &path)?;
         let file = disk.create(&path).map_err(Cause::io("open", &*path))?;
         Ok(NewFile { path, file, size_bytes: 0 })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Cause> {
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), Cause> {
         self.file.write_at(self.size_bytes, bytes).map_err(Cause::io("write", &*self.path))?;
         self.size_bytes += bytes.len() as u64;
         Ok(())
     }
 
     /// Syncs the file, but not its directory.
-    pub(super) fn sync(&mut self) -> Result<(), Cause> {
+    pub fn sync(&mut self) -> Result<(), Cause> {
         self.file.sync_data().map_err(Cause::io("fsync", &*self.path))
     }
 }
@@ -125,11 +125,11 @@ pub(super) fn write_snapshot(
 #[derive(Debug, Default)]
 pub(super) struct Chosen {
     /// Its position; index 0 for none.
-    pub(super) mark: SnapshotMark,
+    pub mark: SnapshotMark,
     /// The JSON of its v2 store, if its `.snap` file was read.
-    pub(super) v2_store: Option<Bytes>,
+    pub v2_store: Option<Bytes>,
     /// The paths of newer `.snap` files that are unreadable, with their errors.
-    pub(super) broken: Vec<(String, String)>,
+    pub broken: Vec<(String, String)>,
 }
 
 /// The newest of `marks` (sorted oldest first) that has a readable `.snap` file.

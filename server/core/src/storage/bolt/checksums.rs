@@ -14,19 +14,19 @@ pub(super) struct Checksums {
 }
 
 impl Checksums {
-    pub(super) fn sum(&self) -> u64 {
+    pub fn sum(&self) -> u64 {
         self.sum
     }
 
     /// Adds a page with its overflow.
-    pub(super) fn add(&mut self, id: u64, bytes: &[u8]) {
+    pub fn add(&mut self, id: u64, bytes: &[u8]) {
         let id = id as usize;
         self.of_pages.resize(self.of_pages.len().max(id + 1), 0);
         self.of_pages[id] = crc32c::crc32c(bytes);
         self.sum += u64::from(self.of_pages[id]);
     }
 
-    pub(super) fn remove(&mut self, id: u64) {
+    pub fn remove(&mut self, id: u64) {
         self.sum -= u64::from(self.of_pages.get_mut(id as usize).map_or(0, std::mem::take));
     }
 }

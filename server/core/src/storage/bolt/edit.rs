@@ -31,19 +31,19 @@ pub(super) enum Put {
 }
 
 impl LeafEdit {
-    pub(super) fn new(page: Page) -> LeafEdit {
+    pub fn new(page: Page) -> LeafEdit {
         LeafEdit { page, values: Vec::new(), rows: Vec::new() }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.page.len() + self.rows.len()
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.page.used() + self.rows.iter().map(Row::size).sum::<usize>()
     }
 
-    pub(super) fn has_buckets(&self) -> bool {
+    pub fn has_buckets(&self) -> bool {
         (0..self.page.len()).any(|index| self.page.is_bucket(index))
             || self.rows.iter().any(|row| row.is_bucket)
     }
@@ -61,7 +61,7 @@ impl LeafEdit {
         }
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<Row> {
+    pub fn get(&self, key: &[u8]) -> Option<Row> {
         if let Ok(index) = self.page.find(key) {
             return Some(self.row(index));
         }
@@ -69,14 +69,14 @@ impl LeafEdit {
         Some(self.rows[index].clone())
     }
 
-    pub(super) fn first_key(&self) -> Option<Bytes> {
+    pub fn first_key(&self) -> Option<Bytes> {
         match self.page.len() {
             0 => self.rows.first().map(|row| row.key.clone()),
             _ => Some(self.page.key_bytes(0)),
         }
     }
 
-    pub(super) fn put(&mut self, row: Row) -> Put {
+    pub fn put(&mut self, row: Row) -> Put {
         let last = self.rows.last().map(|last| &last.key[..]).or_else(|| self.page.last_key());
         if last.is_none_or(|last| last < &row.key[..]) {
             self.rows.push(row);
@@ -110,7 +110,7 @@ impl LeafEdit {
     }
 
     /// All rows.
-    pub(super) fn unpack(self) -> Vec<Row> {
+    pub fn unpack(self) -> Vec<Row> {
         let mut rows = Vec::with_capacity(self.len());
         rows.extend((0..self.page.len()).map(|index| self.row(index)));
         rows.extend(self.rows);
@@ -118,7 +118,7 @@ impl LeafEdit {
     }
 
     /// Appends the encoded page to `to`.
-    pub(super) fn encode(&self, to: &mut BytesMut, index: PageLocation) {
+    pub fn encode(&self, to: &mut BytesMut, index: PageLocation) {
         let begin = to.len();
         encode_header(to, index, LEAF, self.len());
         let shift = self.rows.len() * ELEMENT;
@@ -158,19 +158,19 @@ pub(super) struct BranchEdit {
 }
 
 impl BranchEdit {
-    pub(super) fn new(page: Page) -> BranchEdit {
+    pub fn new(page: Page) -> BranchEdit {
         BranchEdit { page, below: Vec::new() }
     }
 
     /// The child that covers `key`: its link if already visited, or else its page ID.
-    pub(super) fn find(&self, key: &[u8]) -> Result<&Link, u64> {
+    pub fn find(&self, key: &[u8]) -> Result<&Link, u64> {
         let index = self.page.child_of(key);
         let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
         held.map(|at| &self.below[at].1).map_err(|_| self.page.child(index))
     }
 
     /// The mutable link to the child that covers `key`.
-    pub(super) fn link(&mut self, key: &[u8]) -> &mut Link {
+    pub fn link(&mut self, key: &[u8]) -> &mut Link {
         let index = self.page.child_of(key);
         let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
         let at = held.unwrap_or_else(|at| {
@@ -181,7 +181,7 @@ impl BranchEdit {
     }
 
     /// All children.
-    pub(super) fn unpack(self) -> Vec<Child> {
+    pub fn unpack(self) -> Vec<Child> {
         let page = self.page;
         let child = |at| Child { key: page.key_bytes(at), link: Link::Page(page.child(at)) };
         let mut children: Vec<Child> = (0..page.len()).map(child).collect();

@@ -29,19 +29,19 @@ pub(super) struct Freelist {
 
 impl Freelist {
     /// The number of free pages, excluding pending ones.
-    pub(super) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
     /// All free and pending pages, unordered.
-    pub(super) fn pages(&self) -> Vec<u64> {
+    pub fn pages(&self) -> Vec<u64> {
         let free = self.free.iter().flat_map(|(&from, &pages)| from..from + pages);
         let pending = self.pending.values().flatten();
         free.chain(pending.flat_map(|extent| extent.id..extent.id + extent.pages)).collect()
     }
 
     /// Makes pages available immediately. None of them may be free.
-    pub(super) fn add(&mut self, extent: Extent) {
+    pub fn add(&mut self, extent: Extent) {
         assert!(extent.id >= 2 && extent.pages > 0, "the meta pages are never free");
         assert!(!self.overlaps(extent), "a page is free once");
         self.count += extent.pages;
@@ -66,7 +66,7 @@ impl Freelist {
         last.is_some_and(|(from, pages)| from + pages > extent.id)
     }
     /// Allocates the lowest run of `pages` contiguous pages.
-    pub(super) fn take(&mut self, pages: u64) -> Option<u64> {
+    pub fn take(&mut self, pages: u64) -> Option<u64> {
         let (&from, &size) = self.free.iter().find(|&(_, &size)| size >= pages)?;
         self.free.remove(&from);
         if size > pages {
@@ -78,12 +78,12 @@ impl Freelist {
     }
 
     /// Notes the first pages of the extents that `txid` wrote, which older readers cannot see.
-    pub(super) fn written(&mut self, txid: u64, ids: impl IntoIterator<Item = u64>) {
+    pub fn written(&mut self, txid: u64, ids: impl IntoIterator<Item = u64>) {
         self.written_by.extend(ids.into_iter().map(|id| (id, txid)));
     }
 
     /// Marks pages as pending: they are unreachable as of `txid`.
-    pub(super) fn free_pending(&mut self, txid: u64, extents: Vec<Extent>) {
+    pub fn free_pending(&mut self, txid: u64, extents: Vec<Extent>) {
         let state = txid - 1;
         assert!(self.pending.keys().next_back() < Some(&state), "transactions commit in order");
         self.pending.insert(state, extents);
@@ -93,7 +93,7 @@ impl Freelist {
     ///
     /// Fails with a page that was freed twice, because the file changed after it was opened. The
     /// list must not be used then.
-    pub(super) fn release(&mut self, readers: &BTreeMap<u64, usize>) -> Result<(), u64> {
+    pub fn release(&mut self, readers: &BTreeMap<u64, usize>) -> Result<(), u64> {
         if readers.is_empty() {
             self.written_by.clear();
         }

@@ -37,7 +37,7 @@ pub(super) enum MetaFault {
 }
 
 impl MetaFault {
-    pub(super) fn at(self, path: &str) -> BoltError {
+    pub fn at(self, path: &str) -> BoltError {
         let path = path.to_owned();
         match self {
             MetaFault::Magic => BoltError::Invalid { path },
@@ -49,7 +49,7 @@ impl MetaFault {
 
 impl Meta {
     /// Reads a page that begins at the start of `bytes`.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Meta, MetaFault> {
+    pub fn decode(bytes: &[u8]) -> Result<Meta, MetaFault> {
         if bytes.len() < META_END || u32_at(bytes, HEADER) != MAGIC {
             return Err(MetaFault::Magic);
         }
@@ -71,14 +71,14 @@ impl Meta {
     }
 
     /// Encodes the full meta page for page ID `page_id` (0 or 1).
-    pub(super) fn encode(&self, page_id: u64) -> BytesMut {
+    pub fn encode(&self, page_id: u64) -> BytesMut {
         let mut page = BytesMut::with_capacity(self.page_bytes as usize);
         self.encode_to(page_id, &mut page);
         page
     }
 
     /// Like `encode`, but appends to `to`.
-    pub(super) fn encode_to(&self, page_id: u64, to: &mut BytesMut) {
+    pub fn encode_to(&self, page_id: u64, to: &mut BytesMut) {
         let begin = to.len();
         Header { id: page_id, flags: META, count: 0, overflow: 0 }.encode(to);
         for field in [MAGIC, VERSION, self.page_bytes, 0] {
@@ -94,7 +94,7 @@ impl Meta {
     }
 
     /// The size that etcd reports.
-    pub(super) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         self.high_water * u64::from(self.page_bytes)
     }
 }

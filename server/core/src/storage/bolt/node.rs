@@ -53,11 +53,11 @@ pub(super) struct TreeNode {
 }
 
 impl TreeNode {
-    pub(super) fn empty_leaf() -> TreeNode {
+    pub fn empty_leaf() -> TreeNode {
         TreeNode { source: None, elements: Elements::Leaf(Vec::new()), is_unbalanced: false }
     }
 
-    pub(super) fn from_page(page: Page, source: Option<Extent>) -> TreeNode {
+    pub fn from_page(page: Page, source: Option<Extent>) -> TreeNode {
         let elements = match page.is_leaf() {
             true => Elements::EditedLeaf(LeafEdit::new(page)),
             false => Elements::EditedBranch(BranchEdit::new(page)),
@@ -65,12 +65,12 @@ impl TreeNode {
         TreeNode { source, elements, is_unbalanced: false }
     }
 
-    pub(super) fn is_leaf(&self) -> bool {
+    pub fn is_leaf(&self) -> bool {
         matches!(self.elements, Elements::Leaf(_) | Elements::EditedLeaf(_))
     }
 
     /// Converts an edited page into a list of elements.
-    pub(super) fn unpack(&mut self) {
+    pub fn unpack(&mut self) {
         let elements = std::mem::replace(&mut self.elements, Elements::Leaf(Vec::new()));
         self.elements = match elements {
             Elements::EditedLeaf(edit) => Elements::Leaf(edit.unpack()),
@@ -80,7 +80,7 @@ impl TreeNode {
     }
 
     /// Unpacks a leaf and returns its rows.
-    pub(super) fn rows(&mut self) -> &mut Vec<Row> {
+    pub fn rows(&mut self) -> &mut Vec<Row> {
         self.unpack();
         match &mut self.elements {
             Elements::Leaf(rows) => rows,
@@ -89,7 +89,7 @@ impl TreeNode {
     }
 
     /// The child of a branch that covers `key`.
-    pub(super) fn below(&mut self, key: &[u8]) -> &mut Link {
+    pub fn below(&mut self, key: &[u8]) -> &mut Link {
         match &mut self.elements {
             Elements::Branch(children) => {
                 let index = child_of(children, key);
@@ -101,7 +101,7 @@ impl TreeNode {
     }
 
     /// Whether an element was removed from this node or a descendant.
-    pub(super) fn needs_rebalance(&self) -> bool {
+    pub fn needs_rebalance(&self) -> bool {
         let needs_rebalance =
             |link: &Link| matches!(link, Link::TreeNode(node) if node.needs_rebalance());
         self.is_unbalanced
@@ -117,7 +117,7 @@ impl TreeNode {
     }
 
     /// The encoded size in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         match &self.elements {
             Elements::Leaf(rows) => HEADER + rows.iter().map(Row::size).sum::<usize>(),
             Elements::Branch(children) => {
@@ -128,7 +128,7 @@ impl TreeNode {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         match &self.elements {
             Elements::Leaf(rows) => rows.len(),
             Elements::Branch(children) => children.len(),
@@ -138,13 +138,13 @@ impl TreeNode {
     }
 
     /// Whether the node is full enough not to need merging.
-    pub(super) fn is_full_enough(&self, page_bytes: usize) -> bool {
+    pub fn is_full_enough(&self, page_bytes: usize) -> bool {
         let keys_min = if self.is_leaf() { 1 } else { 2 };
         self.len() > keys_min && self.size() > page_bytes / 4
     }
 
     /// Encodes this node as an inline bucket, if it is a small leaf without nested buckets.
-    pub(super) fn inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
+    pub fn inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
         if !self.is_leaf() || self.size() > page_bytes / 4 {
             return None;
         }
@@ -179,7 +179,7 @@ pub(super) fn child_of(children: &[Child], key: &[u8]) -> usize {
 }
 
 impl Row {
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         ELEMENT + self.key.len() + self.value.len()
     }
 }

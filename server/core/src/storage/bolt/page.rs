@@ -43,7 +43,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn decode(bytes: &[u8]) -> Header {
+    pub fn decode(bytes: &[u8]) -> Header {
         Header {
             id: u64_at(bytes, 0),
             flags: u16_at(bytes, 8),
@@ -52,7 +52,7 @@ impl Header {
         }
     }
 
-    pub(super) fn encode(&self, to: &mut impl BufMut) {
+    pub fn encode(&self, to: &mut impl BufMut) {
         to.put_u64_le(self.id);
         to.put_u16_le(self.flags);
         to.put_u16_le(self.count);
@@ -71,7 +71,7 @@ pub(super) struct Page {
 
 impl Page {
     /// Validates a page whose header has already been checked.
-    pub(super) fn parse(id: u64, bytes: Bytes) -> Result<Page, PageFault> {
+    pub fn parse(id: u64, bytes: Bytes) -> Result<Page, PageFault> {
         let header = Header::decode(&bytes);
         let is_leaf = match header.flags {
             BRANCH => false,
@@ -84,7 +84,7 @@ impl Page {
     }
 
     /// Wraps a page that is known to be valid, without checking it.
-    pub(super) fn encoded(bytes: Bytes) -> Page {
+    pub fn encoded(bytes: Bytes) -> Page {
         let header = Header::decode(&bytes);
         let is_leaf = header.flags == LEAF;
         Page { id: header.id, is_leaf, count: usize::from(header.count), bytes }
@@ -131,25 +131,25 @@ impl Page {
         Ok(())
     }
 
-    pub(super) fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         self.id
     }
 
-    pub(super) fn is_leaf(&self) -> bool {
+    pub fn is_leaf(&self) -> bool {
         self.is_leaf
     }
 
     /// The number of elements.
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.count
     }
 
     /// The encoded page.
-    pub(super) fn bytes(&self) -> &Bytes {
+    pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    pub(super) fn into_bytes(self) -> Bytes {
+    pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 
@@ -160,13 +160,13 @@ impl Page {
         from..from + u32_at(&self.bytes, field + 4) as usize
     }
 
-    pub(super) fn value_range(&self, index: usize) -> Range<usize> {
+    pub fn value_range(&self, index: usize) -> Range<usize> {
         let from = self.key_range(index).end;
         from..from + self.value_len(index)
     }
 
     /// The end offset of the last element's data.
-    pub(super) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         match self.count {
             0 => HEADER,
             count if self.is_leaf => self.value_range(count - 1).end,
@@ -174,40 +174,40 @@ impl Page {
         }
     }
 
-    pub(super) fn key(&self, index: usize) -> &[u8] {
+    pub fn key(&self, index: usize) -> &[u8] {
         &self.bytes[self.key_range(index)]
     }
 
-    pub(super) fn last_key(&self) -> Option<&[u8]> {
+    pub fn last_key(&self) -> Option<&[u8]> {
         Some(self.key(self.count.checked_sub(1)?))
     }
 
-    pub(super) fn key_bytes(&self, index: usize) -> Bytes {
+    pub fn key_bytes(&self, index: usize) -> Bytes {
         self.bytes.slice(self.key_range(index))
     }
 
     /// The value of a leaf's element.
-    pub(super) fn value(&self, index: usize) -> Bytes {
+    pub fn value(&self, index: usize) -> Bytes {
         self.bytes.slice(self.value_range(index))
     }
 
     /// The length of a leaf element's value.
-    pub(super) fn value_len(&self, index: usize) -> usize {
+    pub fn value_len(&self, index: usize) -> usize {
         u32_at(&self.bytes, HEADER + index * ELEMENT + 12) as usize
     }
 
     /// Whether a leaf's element is a bucket.
-    pub(super) fn is_bucket(&self, index: usize) -> bool {
+    pub fn is_bucket(&self, index: usize) -> bool {
         u32_at(&self.bytes, HEADER + index * ELEMENT) & BUCKET != 0
     }
 
     /// The page that a branch's element leads to.
-    pub(super) fn child(&self, index: usize) -> u64 {
+    pub fn child(&self, index: usize) -> u64 {
         u64_at(&self.bytes, HEADER + index * ELEMENT + 8)
     }
 
     /// Binary search: the index of `key`, or its insertion point.
-    pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
+    pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let mut low = 0;
         let mut high = self.count;
         while low < high {
@@ -222,7 +222,7 @@ impl Page {
     }
 
     /// The index of the branch element whose subtree covers `key`.
-    pub(super) fn child_of(&self, key: &[u8]) -> usize {
+    pub fn child_of(&self, key: &[u8]) -> usize {
         // Fast path: most keys are appended.
         if self.last_key().is_some_and(|last| last <= key) {
             return self.count - 1;
@@ -242,7 +242,7 @@ pub(super) struct BucketValue {
 }
 
 impl BucketValue {
-    pub(super) fn parse(value: Bytes) -> Result<BucketValue, BucketFault> {
+    pub fn parse(value: Bytes) -> Result<BucketValue, BucketFault> {
         if value.len() < BUCKET_HEAD {
             return Err(BucketFault::Short);
         }

@@ -60,17 +60,13 @@ struct Map {
 
 impl Pager {
     /// Opens and locks a file. `read_meta` or `format` must set the page size before any page I/O.
-    pub(super) fn open(
-        disk: &dyn Disk,
-        path: &str,
-        cache_bytes: usize,
-    ) -> Result<Pager, BoltError> {
+    pub fn open(disk: &dyn Disk, path: &str, cache_bytes: usize) -> Result<Pager, BoltError> {
         let file = disk.open(path).map_err(BoltError::io("open", path))?;
         Pager::over(file, path, cache_bytes)
     }
 
     /// Like `open`, for a caller that neither writes nor syncs.
-    pub(super) fn open_read_only(
+    pub fn open_read_only(
         disk: &dyn Disk,
         path: &str,
         cache_bytes: usize,
@@ -80,7 +76,7 @@ impl Pager {
     }
 
     /// Locks and wraps an open file.
-    pub(super) fn over(
+    pub fn over(
         mut file: Box<dyn File>,
         path: &str,
         cache_bytes: usize,
@@ -97,28 +93,28 @@ impl Pager {
         Ok(Pager { map: None, file, path: path.to_owned(), page_bytes: 0, cache, run, ahead })
     }
 
-    pub(super) fn path(&self) -> &str {
+    pub fn path(&self) -> &str {
         &self.path
     }
 
-    pub(super) fn renamed(&mut self, path: &str) {
+    pub fn renamed(&mut self, path: &str) {
         path.clone_into(&mut self.path);
     }
 
-    pub(super) fn reader(&self) -> Option<Box<dyn Reader>> {
+    pub fn reader(&self) -> Option<Box<dyn Reader>> {
         self.file.reader()
     }
 
-    pub(super) fn page_bytes(&self) -> usize {
+    pub fn page_bytes(&self) -> usize {
         self.page_bytes
     }
 
-    pub(super) fn file_bytes(&self) -> Result<u64, BoltError> {
+    pub fn file_bytes(&self) -> Result<u64, BoltError> {
         self.file.len().map_err(BoltError::io("stat", &*self.path))
     }
 
     /// Writes the pages of an empty database: two metas, an empty freelist, an empty bucket.
-    pub(super) fn format(&mut self, page_bytes: u32) -> Result<(), BoltError> {
+    pub fn format(&mut self, page_bytes: u32) -> Result<(), BoltError> {
         let sizes = PAGE_BYTES_MIN..=PAGE_BYTES_MAX;
         assert!(page_bytes.is_power_of_two() && sizes.contains(&page_bytes), "a page's size");
         self.page_bytes = page_bytes as usize;
@@ -134,7 +130,7 @@ impl Pager {
     }
 
     /// Finds the newest valid meta page, and tells whether the other one is valid too.
-    pub(super) fn read_meta(&mut self) -> Result<(Meta, bool), BoltError> {
+    pub fn read_meta(&mut self) -> Result<(Meta, bool), BoltError> {
         let mut bytes = [0; META_END];
         let first = self.decode_meta(0, &mut bytes)?;
         let locations = match first {
@@ -188,25 +184,25 @@ impl Pager {
     }
 
     /// Memory-maps the pages of a state, if the disk supports it.
-    pub(super) fn map(&mut self, meta: &Meta) {
+    pub fn map(&mut self, meta: &Meta) {
         let bytes = self.file.map(meta.size_bytes());
         self.map = bytes.map(|bytes| Map { bytes, is_checked: false });
     }
 
     /// Whether the file is memory-mapped.
-    pub(super) fn is_mapped(&self) -> bool {
+    pub fn is_mapped(&self) -> bool {
         self.map.is_some()
     }
 
     /// Records that all reachable mapped pages are valid, so later reads skip validation.
-    pub(super) fn checked(&mut self) {
+    pub fn checked(&mut self) {
         if let Some(map) = &mut self.map {
             map.is_checked = true;
         }
     }
 
     /// Loads a branch or leaf page, through the cache unless the file is mapped.
-    pub(super) fn load(&mut self, id: u64, high_water: u64) -> Result<Page, BoltError> {
+    pub fn load(&mut self, id: u64, high_water: u64) -> Result<Page, BoltError> {
         if self.map.is_some() {
             return self.read(id, high_water);
         }
@@ -219,12 +215,12 @@ impl Pager {
     }
 
     /// Like `load`, but does not add the page to the cache: it is about to be freed.
-    pub(super) fn load_to_replace(&mut self, id: u64, high_water: u64) -> Result<Page, BoltError> {
+    pub fn load_to_replace(&mut self, id: u64, high_water: u64) -> Result<Page, BoltError> {
         self.cache.get(id).map_or_else(|| self.read(id, high_water), Ok)
     }
 
     /// Reads a branch or leaf page, bypassing the cache.
-    pub(super) fn read(&self, id: u64, high_water: u64) -> Result<Page, BoltError> {
+    pub fn read(&self, id: u64, high_water: u64) -> Result<Page, BoltError> {
         let bytes = self.read_raw(id, high_water, &[BRANCH, LEAF])?;
         if self.map.as_ref().is_some_and(|map| map.is_checked) {
             return Ok(Page::encoded(bytes));
@@ -233,11 +229,7 @@ impl Pager {
     }
 
     /// Returns the IDs on a freelist page, and the number of pages that the list occupies.
-    pub(super) fn read_freelist(
-        &self,
-        id: u64,
-        high_water: u64,
-    ) -> Result<(Vec<u64>, u64), BoltError> {
+    pub fn read_freelist(&self, id: u64, high_water: u64) -> Result<(Vec<u64>, u64), BoltError> {
         let bytes = self.read_raw(id, high_water, &[FREELIST])?;
         let header = Header::decode(&bytes);
         let (from, count) = match header.count {
@@ -314,7 +306,7 @@ impl Pager {
     }
 
     /// Checks the ID and type in a meta page's header, which opening the file ignores.
-    pub(super) fn check_meta(&self, id: u64) -> Result<(), BoltError> {
+    pub fn check_meta(&self, id: u64) -> Result<(), BoltError> {
         let mut bytes = [0; HEADER];
         self.read_at(id * self.page_bytes as u64, &mut bytes)?;
         self.check_header(id, &Header::decode(&bytes), &[META])
@@ -328,22 +320,22 @@ impl Pager {
     }
 
     /// Reads raw bytes. The read is short only at the end of the file.
-    pub(super) fn read_at(&self, at: u64, buffer: &mut [u8]) -> Result<usize, BoltError> {
+    pub fn read_at(&self, at: u64, buffer: &mut [u8]) -> Result<usize, BoltError> {
         self.file.read_at(at, buffer).map_err(BoltError::io("read", &*self.path))
     }
 
-    pub(super) fn fault(&self, page: u64, fault: PageFault) -> BoltError {
+    pub fn fault(&self, page: u64, fault: PageFault) -> BoltError {
         BoltError::Page { path: self.path.clone(), page, fault }
     }
 
     /// An empty buffer with capacity for `pages` pages.
-    pub(super) fn buffer(&mut self, pages: usize) -> BytesMut {
+    pub fn buffer(&mut self, pages: usize) -> BytesMut {
         let spare = if pages == 1 { self.cache.spare.pop() } else { None };
         spare.unwrap_or_else(|| BytesMut::with_capacity(pages * self.page_bytes))
     }
 
     /// Writes pages sorted by ID, coalescing adjacent ones.
-    pub(super) fn write_pages(&mut self, pages: &[(u64, Bytes)]) -> Result<(), BoltError> {
+    pub fn write_pages(&mut self, pages: &[(u64, Bytes)]) -> Result<(), BoltError> {
         let mut run = std::mem::take(&mut self.run);
         run.clear();
         let mut from = 0;
@@ -374,7 +366,7 @@ impl Pager {
     }
 
     /// Writes a meta page, alternating between pages 0 and 1.
-    pub(super) fn write_meta(&mut self, meta: &Meta) -> Result<(), BoltError> {
+    pub fn write_meta(&mut self, meta: &Meta) -> Result<(), BoltError> {
         assert_eq!(meta.page_bytes as usize, self.page_bytes, "a file keeps its page size");
         let index = meta.txid % 2;
         let mut page = self.buffer(1);
@@ -385,23 +377,23 @@ impl Pager {
     }
 
     /// Adds written pages to the cache.
-    pub(super) fn keep(&mut self, pages: Vec<(u64, Bytes)>) {
+    pub fn keep(&mut self, pages: Vec<(u64, Bytes)>) {
         for (_, bytes) in pages {
             self.cache.put(Page::encoded(bytes));
         }
     }
 
-    pub(super) fn write_at(&mut self, at: u64, bytes: &[u8]) -> Result<(), BoltError> {
+    pub fn write_at(&mut self, at: u64, bytes: &[u8]) -> Result<(), BoltError> {
         self.map = None;
         self.ahead.take();
         self.file.write_at(at, bytes).map_err(BoltError::io("write", &*self.path))
     }
 
-    pub(super) fn set_len(&mut self, len: u64) -> Result<(), BoltError> {
+    pub fn set_len(&mut self, len: u64) -> Result<(), BoltError> {
         self.file.set_len(len).map_err(BoltError::io("truncate", &*self.path))
     }
 
-    pub(super) fn sync(&mut self) -> Result<(), BoltError> {
+    pub fn sync(&mut self) -> Result<(), BoltError> {
         self.file.sync_data().map_err(BoltError::io("fdatasync", &*self.path))
     }
 }

@@ -50,7 +50,7 @@ impl Work<'_> {
     }
 
     /// The node of a link, loaded on first use.
-    pub(super) fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
+    pub fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
         if let Link::Page(id) = *link {
             let page = self.pager.load_to_replace(id, self.base)?;
             let pages = (page.bytes().len() / self.pager.page_bytes()) as u64;
@@ -72,7 +72,7 @@ impl Work<'_> {
     }
 
     /// The row of a key.
-    pub(super) fn get(&mut self, root: &Link, key: &[u8]) -> Result<Option<Row>, BoltError> {
+    pub fn get(&mut self, root: &Link, key: &[u8]) -> Result<Option<Row>, BoltError> {
         let mut link = root;
         for _ in 0..DEPTH_MAX {
             match link {
@@ -124,7 +124,7 @@ impl Work<'_> {
     }
 
     /// Puts a row. A bucket cannot replace a value, or the reverse.
-    pub(super) fn put(
+    pub fn put(
         &mut self,
         root: &mut Link,
         put: Put,
@@ -153,7 +153,7 @@ impl Work<'_> {
     }
 
     /// Deletes rows and returns whether any existed. Neighbours share one descent.
-    pub(super) fn delete(
+    pub fn delete(
         &mut self,
         root: &mut Link,
         keys: impl Iterator<Item = Bytes>,
@@ -179,7 +179,7 @@ impl Work<'_> {
     }
 
     /// Merges underfull nodes, and reduces the tree's height where possible.
-    pub(super) fn rebalance(&mut self, root: &mut Link) -> Result<(), BoltError> {
+    pub fn rebalance(&mut self, root: &mut Link) -> Result<(), BoltError> {
         match root {
             Link::TreeNode(node) if node.needs_rebalance() => self.settle(node, 0)?,
             _ => return Ok(()),
@@ -264,7 +264,7 @@ impl Work<'_> {
     }
 
     /// Spills a tree's modified nodes to new pages and returns its root page.
-    pub(super) fn spill(&mut self, root: Link, fill_percent: usize) -> Result<u64, BoltError> {
+    pub fn spill(&mut self, root: Link, fill_percent: usize) -> Result<u64, BoltError> {
         let node = match root {
             Link::Page(id) => return Ok(id),
             Link::TreeNode(node) => *node,

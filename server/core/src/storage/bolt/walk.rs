@@ -19,12 +19,12 @@ pub(super) struct PageSet {
 }
 
 impl PageSet {
-    pub(super) fn new(pages: u64) -> PageSet {
+    pub fn new(pages: u64) -> PageSet {
         PageSet { words: vec![0; (pages as usize).div_ceil(64)] }
     }
 
     /// Adds a page and returns whether it was new.
-    pub(super) fn insert(&mut self, id: u64) -> bool {
+    pub fn insert(&mut self, id: u64) -> bool {
         let word = &mut self.words[(id / 64) as usize];
         let bit = 1 << (id % 64);
         let is_new = *word & bit == 0;
@@ -32,7 +32,7 @@ impl PageSet {
         is_new
     }
 
-    pub(super) fn contains(&self, id: u64) -> bool {
+    pub fn contains(&self, id: u64) -> bool {
         self.words[(id / 64) as usize] & 1 << (id % 64) != 0
     }
 }
@@ -66,7 +66,7 @@ struct Bounds {
 impl<'a> Walk<'a> {
     /// Visits and returns all pages reachable from `meta`. Subtrees of unreadable pages are
     /// skipped.
-    pub(super) fn all(
+    pub fn all(
         pager: &'a Pager,
         meta: &Meta,
         report: Report<'a>,

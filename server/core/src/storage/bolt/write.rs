@@ -49,11 +49,7 @@ pub(super) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn begin(
-        pager: &'a mut Pager,
-        free: &'a mut Freelist,
-        meta: Meta,
-    ) -> Transaction<'a> {
+    pub fn begin(pager: &'a mut Pager, free: &'a mut Freelist, meta: Meta) -> Transaction<'a> {
         let high_water = meta.high_water;
         let work = Work {
             pager,
@@ -69,7 +65,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Puts a row into an existing bucket.
-    pub(super) fn put(&mut self, bucket: &[u8], key: Bytes, value: Bytes) -> Result<(), BoltError> {
+    pub fn put(&mut self, bucket: &[u8], key: Bytes, value: Bytes) -> Result<(), BoltError> {
         if key.is_empty() {
             return Err(BoltError::KeyRequired);
         }
@@ -88,7 +84,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Deletes rows from an existing bucket.
-    pub(super) fn delete(
+    pub fn delete(
         &mut self,
         bucket: &[u8],
         keys: impl Iterator<Item = Bytes>,
@@ -101,14 +97,14 @@ impl<'a> Transaction<'a> {
     }
 
     /// Raises the fill factor of a bucket whose keys are inserted in ascending order.
-    pub(super) fn set_sequential(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
+    pub fn set_sequential(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
         let index = self.bucket(bucket)?;
         self.open[index].fill_percent = FILL_PERCENT_SEQUENTIAL;
         Ok(())
     }
 
     /// Creates a bucket if it does not exist.
-    pub(super) fn create(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
+    pub fn create(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
         if bucket.is_empty() {
             return Err(BoltError::BucketNameRequired);
         }
@@ -159,10 +155,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Rebalances and spills all changes to pages.
-    pub(super) fn finish(
-        mut self,
-        bucket: &str,
-    ) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
+    pub fn finish(mut self, bucket: &str) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
         let mut leaves = Vec::new();
         match self.lay_out(bucket, &mut leaves) {
             Ok(meta) => {

@@ -30,9 +30,9 @@ pub struct V2Data {
 /// A key or a directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct V2Node {
-    pub(super) is_directory: bool,
+    pub is_directory: bool,
     /// Unix time in nanoseconds; `PERMANENT` without a TTL.
-    pub(super) expires_ns: i64,
+    pub expires_ns: i64,
 }
 
 /// The expiry of a node without a TTL, which etcd writes as 0.

@@ -14,19 +14,19 @@ const WINDOW: u64 = 64 * 1024;
 /// One segment to read.
 #[derive(Debug)]
 pub(super) struct Source {
-    pub(super) name: String,
-    pub(super) file: Box<dyn File>,
+    pub name: String,
+    pub file: Box<dyn File>,
 }
 
 /// A record borrowed from the read buffer, with its location.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
-    pub(super) kind: RecordKind,
-    pub(super) data: &'a [u8],
+    pub kind: RecordKind,
+    pub data: &'a [u8],
     /// The segment's name.
-    pub(super) file: &'a str,
+    pub file: &'a str,
     /// Offset of its frame.
-    pub(super) position: u64,
+    pub position: u64,
 }
 
 /// Reads the records of consecutive segments in order.
@@ -44,7 +44,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(sources: &'a [Source]) -> Result<Reader<'a>, WalError> {
+    pub fn new(sources: &'a [Source]) -> Result<Reader<'a>, WalError> {
         let mut reader = Reader {
             sources,
             current: 0,
@@ -59,12 +59,12 @@ impl<'a> Reader<'a> {
     }
 
     /// The end offset of the last valid record in the current segment.
-    pub(super) fn offset(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.offset
     }
 
     /// The checksum of the last valid record.
-    pub(super) fn chain(&self) -> u32 {
+    pub fn chain(&self) -> u32 {
         self.chain.unwrap_or(0)
     }
 
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next record, or nothing at the end of the log.
-    pub(super) fn next(&mut self) -> Result<Option<Record<'_>>, WalError> {
+    pub fn next(&mut self) -> Result<Option<Record<'_>>, WalError> {
         let Some((frame, parsed, kind)) = self.advance()? else { return Ok(None) };
         let position = self.offset;
         self.offset += HEADER + frame.body();

@@ -36,7 +36,7 @@ impl RecordKind {
         }
     }
 
-    pub(super) fn from_number(number: i64) -> Option<RecordKind> {
+    pub fn from_number(number: i64) -> Option<RecordKind> {
         let kinds = [
             RecordKind::Metadata,
             RecordKind::Entry,
@@ -51,16 +51,16 @@ impl RecordKind {
 /// A decoded length prefix: the sizes of the record and of its padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
-    pub(super) record: u64,
-    pub(super) padding: u64,
+    pub record: u64,
+    pub padding: u64,
 }
 
 impl Frame {
-    pub(super) fn of(record: u64) -> Frame {
+    pub fn of(record: u64) -> Frame {
         Frame { record, padding: record.wrapping_neg() % 8 }
     }
 
-    pub(super) fn decode(field: u64) -> Frame {
+    pub fn decode(field: u64) -> Frame {
         let padding = if field >> 63 == 1 { field >> 56 & 7 } else { 0 };
         Frame { record: field & (u64::MAX >> 8), padding }
     }
@@ -73,12 +73,12 @@ impl Frame {
     }
 
     /// Whether the padding is correct for the record's length.
-    pub(super) fn has_valid_padding(self) -> bool {
+    pub fn has_valid_padding(self) -> bool {
         self == Frame::of(self.record)
     }
 
     /// Bytes after the length field.
-    pub(super) fn body(self) -> u64 {
+    pub fn body(self) -> u64 {
         self.record + self.padding
     }
 }
@@ -86,9 +86,9 @@ impl Frame {
 /// A record found in a slice; `data` is a range of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Parsed {
-    pub(super) kind: i64,
-    pub(super) crc: u32,
-    pub(super) data: Option<Range<usize>>,
+    pub kind: i64,
+    pub crc: u32,
+    pub data: Option<Range<usize>>,
 }
 
 /// Decodes a varint at the start of `bytes`. Returns its value and encoded length.
@@ -165,10 +165,10 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, &'static str> {
 /// The fields of a `raftpb.Entry`, with its payload borrowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ParsedEntry<'a> {
-    pub(super) kind: i32,
-    pub(super) term: u64,
-    pub(super) index: u64,
-    pub(super) data: &'a [u8],
+    pub kind: i32,
+    pub term: u64,
+    pub index: u64,
+    pub data: &'a [u8],
 }
 
 /// Parses a `raftpb.Entry` that fills `bytes`. Unknown fields are skipped.
@@ -251,11 +251,11 @@ pub(super) struct Encoder {
 
 impl Encoder {
     /// Continues after a record with this checksum.
-    pub(super) fn new(chain: u32) -> Encoder {
+    pub fn new(chain: u32) -> Encoder {
         Encoder { chain, scratch: Vec::with_capacity(64) }
     }
 
-    pub(super) fn chain(&self) -> u32 {
+    pub fn chain(&self) -> u32 {
         self.chain
     }
 
@@ -266,16 +266,16 @@ impl Encoder {
     }
 
     /// The record at the head of a segment: the checksum of all that came before.
-    pub(super) fn crc(&mut self, buffer: &mut Vec<u8>) {
+    pub fn crc(&mut self, buffer: &mut Vec<u8>) {
         put_frame(buffer, RecordKind::Crc, self.chain, None);
     }
 
-    pub(super) fn metadata(&mut self, buffer: &mut Vec<u8>, metadata: &[u8]) {
+    pub fn metadata(&mut self, buffer: &mut Vec<u8>, metadata: &[u8]) {
         self.scratch.clear();
         self.put(buffer, RecordKind::Metadata, metadata);
     }
 
-    pub(super) fn entry(&mut self, buffer: &mut Vec<u8>, entry: &LogEntry) {
+    pub fn entry(&mut self, buffer: &mut Vec<u8>, entry: &LogEntry) {
         self.scratch.clear();
         let kind = match entry.kind {
             EntryKind::Normal => 0,
@@ -292,7 +292,7 @@ impl Encoder {
         self.put(buffer, RecordKind::Entry, &entry.data);
     }
 
-    pub(super) fn state(&mut self, buffer: &mut Vec<u8>, state: HardState) {
+    pub fn state(&mut self, buffer: &mut Vec<u8>, state: HardState) {
         self.scratch.clear();
         for (tag, value) in [(0x08, state.term), (0x10, state.vote), (0x18, state.commit)] {
             self.scratch.push(tag);
@@ -301,7 +301,7 @@ impl Encoder {
         self.put(buffer, RecordKind::State, &[]);
     }
 
-    pub(super) fn snapshot(&mut self, buffer: &mut Vec<u8>, mark: &SnapshotMark) {
+    pub fn snapshot(&mut self, buffer: &mut Vec<u8>, mark: &SnapshotMark) {
         let mut configuration = Vec::new();
         if let Some(conf) = &mark.conf_state {
             for (tag, ids) in [

@@ -17,13 +17,13 @@ use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
 /// A log's snapshot records and its last hard state.
 #[derive(Debug)]
 pub(super) struct SnapshotScan {
-    pub(super) snapshots: Vec<SnapshotMark>,
-    pub(super) state: HardState,
+    pub snapshots: Vec<SnapshotMark>,
+    pub state: HardState,
 }
 
 impl SnapshotScan {
     /// Reads all segments; a torn tail is tolerated.
-    pub(super) fn read(sources: &[Source]) -> Result<SnapshotScan, WalError> {
+    pub fn read(sources: &[Source]) -> Result<SnapshotScan, WalError> {
         let replay = Replay::new(None).until_torn(sources)?;
         Ok(SnapshotScan { snapshots: replay.snapshots, state: replay.state })
     }
@@ -42,11 +42,11 @@ pub(super) fn entries(
 #[derive(Debug)]
 pub(super) struct End {
     /// The end offset of the last record in the last segment.
-    pub(super) offset: u64,
+    pub offset: u64,
     /// The checksum so far.
-    pub(super) chain: u32,
+    pub chain: u32,
     /// The index of the last entry or snapshot.
-    pub(super) last_index: u64,
+    pub last_index: u64,
 }
 
 /// Reads everything from a snapshot on.

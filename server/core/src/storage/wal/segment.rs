@@ -16,13 +16,13 @@ const BUFFER_KEPT: usize = 2 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentName {
     /// The segment's sequence number, from 0.
-    pub(super) sequence: u64,
+    pub sequence: u64,
     /// The first entry that the segment may hold.
-    pub(super) first_index: u64,
+    pub first_index: u64,
 }
 
 impl SegmentName {
-    pub(super) fn parse(name: &str) -> Option<SegmentName> {
+    pub fn parse(name: &str) -> Option<SegmentName> {
         let (sequence, first_index) = name.strip_suffix(".wal")?.split_once('-')?;
         let number = |digits: &str| {
             let is_hex = digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit());
@@ -77,18 +77,13 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Appends to `file` at `offset`. The rest of the file must be zeros.
-    pub(super) fn new(file: Box<dyn File>, path: String, offset: u64, chain: u32) -> Tail {
+    pub fn new(file: Box<dyn File>, path: String, offset: u64, chain: u32) -> Tail {
         assert!(offset.is_multiple_of(HEADER), "no frame straddles two sectors");
         Tail { file, path, written: offset, buffer: Vec::new(), encoder: Encoder::new(chain) }
     }
 
     /// Creates and preallocates a file that continues the chain.
-    pub(super) fn create(
-        disk: &dyn Disk,
-        path: String,
-        bytes: u64,
-        chain: u32,
-    ) -> Result<Tail, WalError> {
+    pub fn create(disk: &dyn Disk, path: String, bytes: u64, chain: u32) -> Result<Tail, WalError> {
         let mut file = disk.create(&path).map_err(WalError::io("open", &path))?;
         lock(&mut *file, &path)?;
         file.allocate(bytes).map_err(WalError::io("fallocate", &path))?;
@@ -96,20 +91,17 @@ impl Tail {
     }
 
     /// Where the next record goes.
-    pub(super) fn offset(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
     /// The checksum of all records so far.
-    pub(super) fn chain(&self) -> u32 {
+    pub fn chain(&self) -> u32 {
         self.encoder.chain()
     }
 
     /// Appends what `encode` writes, volatile until `sync`.
-    pub(super) fn put(
-        &mut self,
-        encode: impl FnOnce(&mut Encoder, &mut Vec<u8>),
-    ) -> Result<(), WalError> {
+    pub fn put(&mut self, encode: impl FnOnce(&mut Encoder, &mut Vec<u8>)) -> Result<(), WalError> {
         encode(&mut self.encoder, &mut self.buffer);
         if self.buffer.len() < BUFFER_MAX {
             return Ok(());
@@ -136,7 +128,7 @@ impl Tail {
     }
 
     /// Makes everything durable.
-    pub(super) fn sync(&mut self) -> Result<(), WalError> {
+    pub fn sync(&mut self) -> Result<(), WalError> {
         self.write(self.buffer.len())?;
         assert!(self.written.is_multiple_of(HEADER), "a sync ends after a whole record");
         self.buffer.shrink_to(BUFFER_KEPT);
@@ -144,7 +136,7 @@ impl Tail {
     }
 
     /// Truncates the file after the last record and syncs it.
-    pub(super) fn finish(&mut self) -> Result<(), WalError> {
+    pub fn finish(&mut self) -> Result<(), WalError> {
         let end = self.offset();
         self.write(self.buffer.len())?;
         self.file.set_len(end).map_err(WalError::io("ftruncate", &self.path))?;
@@ -152,13 +144,13 @@ impl Tail {
     }
 
     /// The open file, which keeps its lock.
-    pub(super) fn into_file(self) -> Box<dyn File> {
+    pub fn into_file(self) -> Box<dyn File> {
         assert!(self.buffer.is_empty(), "a finished segment has no unwritten records");
         self.file
     }
 
     /// Updates the path after a rename.
-    pub(super) fn renamed(&mut self, path: String) {
+    pub fn renamed(&mut self, path: String) {
         self.path = path;
     }
 }

@@ -41,7 +41,7 @@ impl NoHash {
         }
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         match self {
             NoHash::Compacted => ApiError::Compacted.text(),
             NoHash::Future => ApiError::FutureRevision.text(),
@@ -54,13 +54,13 @@ impl NoHash {
 /// The result of polling one member.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PeerHash {
-    pub(super) member: MemberId,
-    pub(super) urls: Vec<String>,
-    pub(super) answer: Result<pb::HashKvResponse, NoHash>,
+    pub member: MemberId,
+    pub urls: Vec<String>,
+    pub answer: Result<pb::HashKvResponse, NoHash>,
 }
 
 impl PeerHash {
-    pub(super) fn endpoints(&self) -> String {
+    pub fn endpoints(&self) -> String {
         quote::quote_list(&self.urls)
     }
 }
@@ -79,7 +79,7 @@ pub(super) struct PeerPoll {
 
 impl PeerPoll {
     /// Creates a poll without sending a request. Members without URLs are skipped.
-    pub(super) fn new<'a>(
+    pub fn new<'a>(
         revision: i64,
         identity: Identity,
         members: impl Iterator<Item = &'a MemberInfo>,
@@ -92,26 +92,26 @@ impl PeerPoll {
     }
 
     /// The next URL to try; `None` when the poll is complete.
-    pub(super) fn next_url(&self) -> Option<String> {
+    pub fn next_url(&self) -> Option<String> {
         let (_, urls) = self.members.get(self.hashes.len())?;
         urls.get(self.url).cloned()
     }
 
-    pub(super) fn question(&self) -> PeerCall {
+    pub fn question(&self) -> PeerCall {
         PeerCall::HashKv { cluster: Some(self.identity.cluster), revision: self.revision }
     }
 
-    pub(super) fn call_sent(&mut self, call: CallId) {
+    pub fn call_sent(&mut self, call: CallId) {
         assert!(self.call.is_none(), "a poll makes one call at a time");
         self.call = Some(call);
     }
 
-    pub(super) fn awaits(&self, call: CallId) -> bool {
+    pub fn awaits(&self, call: CallId) -> bool {
         self.call == Some(call)
     }
 
     /// Records a result, and returns a line to log if it is a failure.
-    pub(super) fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
+    pub fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
         self.call = None;
         let (member, urls) = self.members.get(self.hashes.len()).expect("somebody was asked");
         let member = *member;
@@ -139,17 +139,17 @@ impl PeerPoll {
     }
 
     /// The results so far.
-    pub(super) fn results(&self) -> &[PeerHash] {
+    pub fn results(&self) -> &[PeerHash] {
         &self.hashes
     }
 
     /// The results, in polling order.
-    pub(super) fn hashes(self) -> Vec<PeerHash> {
+    pub fn hashes(self) -> Vec<PeerHash> {
         self.hashes
     }
 
     /// Sends the next request. Returns false when the poll is complete.
-    pub(super) fn ask_next(&mut self, calls: &mut Calls, out: &mut Outputs) -> bool {
+    pub fn ask_next(&mut self, calls: &mut Calls, out: &mut Outputs) -> bool {
         let Some(url) = self.next_url() else { return false };
         self.call_sent(calls.call(url, self.question(), out));
         true

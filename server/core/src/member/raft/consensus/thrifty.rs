@@ -28,7 +28,7 @@ pub(super) struct Thrifty {
 
 impl Thrifty {
     /// The round is confirmed, so its withheld heartbeats are not needed.
-    pub(super) fn confirmed(&mut self) {
+    pub fn confirmed(&mut self) {
         self.withheld = None;
     }
 }

@@ -204,14 +204,15 @@ impl Scheduler {
     pub fn spawn(&mut self, process: usize, frame: Frame, ready: u64) -> &mut Thread {
         let id = self.next_id();
         self.spawned += 1;
-        self.threads.push_mut(Thread {
+        self.threads.push(Thread {
             id,
             process,
             frame: Box::new(frame),
             ready,
             deadline: NEVER,
             ..Thread::default()
-        })
+        });
+        self.threads.last_mut().expect("it was just added")
     }
 
     /// Ends a thread's call, if it is in one. Returns the description that the call has held.

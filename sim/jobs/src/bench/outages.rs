@@ -204,7 +204,9 @@ impl Experiment<'_> {
                 _ => report.subjects[setting]
                     .note(format!("A run measured nothing: {}", summary.explanation)),
             }
-            summaries.push_mut(summary).verdict
+            let verdict = summary.verdict;
+            summaries.push(summary);
+            verdict
         });
     }
 

@@ -344,7 +344,9 @@ fn in_turn(
                 own_case(&name, Verdict::Harness, why)
             }
         };
-        cases.push_mut(RunSummary { seed, ..case }).verdict
+        let verdict = case.verdict;
+        cases.push(RunSummary { seed, ..case });
+        verdict
     });
     loads.retain(|load| load.rounds.iter().all(|of_server| !of_server.is_empty()));
     loads

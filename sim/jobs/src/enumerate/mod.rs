@@ -223,7 +223,9 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
             save(context, &campaign.directory, &record, &mut summary);
         }
         campaign.show_run(&record, &choice, &summary.command);
-        done.runs.push_mut(summary).verdict
+        let verdict = summary.verdict;
+        done.runs.push(summary);
+        verdict
     });
     done.took = began.elapsed();
     // The demand to test something applies to the scenario as a whole. So all runs get the

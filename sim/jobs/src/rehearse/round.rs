@@ -198,7 +198,9 @@ impl<'a> Round<'a> {
         let work =
             |(step, scenario): &(Step, Loaded), seed| self.run_one(*step, scenario, choice, seed);
         self.stage.campaign.run(&series, None, work, |(step, _), run| {
-            done.push_mut((*step, run)).1.summary.verdict
+            let verdict = run.summary.verdict;
+            done.push((*step, run));
+            verdict
         });
         done.sort_by_key(|(_, run)| run.summary.seed);
         done.into_iter().for_each(|(step, run)| self.runs.entry(step).or_default().push(run));

@@ -76,7 +76,9 @@ pub fn check_determinism(
             }
         };
         on_run(&run, &compared);
-        runs.push_mut(run).verdict
+        let verdict = run.verdict;
+        runs.push(run);
+        verdict
     });
     let worst = campaign.gate.judge(&mut runs, &choice);
     Ok(Repeated { runs, equal, exit_code: campaign.finish(worst.exit_code()).exit_code })

@@ -23,7 +23,8 @@ pub struct GeneratedCode {
 impl GeneratedCode {
     pub fn watch(&mut self, range: Range<u64>) {
         if self.inspections < INSPECTIONS {
-            protect(self.watched.push_mut(range), PROT_RW);
+            protect(&range, PROT_RW);
+            self.watched.push(range);
         }
     }
 

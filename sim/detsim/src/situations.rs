@@ -23,8 +23,8 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
     for app in &history.apps {
         let Some(host) = app.host else { continue };
         // The API server and kubectl only serve the test.
-        let has_finished = history.own_exits().any(|it| it.member == host && it.code == 0);
-        if history.api_server().is_some_and(|server| server.host == app.host || has_finished) {
+        let is_kubectl = history.api_requests_of(app).any(|(_, request)| request.is_from_kubectl);
+        if is_kubectl || history.api_server().is_some_and(|server| server.host == app.host) {
             continue;
         }
         let subject = Subject { history, internals, app, host };

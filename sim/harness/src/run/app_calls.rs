@@ -118,9 +118,8 @@ fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEven
         }
     } else if let AppEvent::Claimed(_, Claim::Request(request)) = event
         && request.code.is_none()
+        && !request.is_from_kubectl
         && let Ok(caller) = runner.cluster.index_of(&request.user)
-        // kubectl stands for the user, whose steps must take effect.
-        && runner.cluster[caller].restart_delay().is_some()
     {
         runner.schedule.called(caller, request.kind(), runner.world.now());
     }

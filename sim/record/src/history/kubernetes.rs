@@ -23,6 +23,9 @@ pub struct ApiRequest {
     pub object: String,
     /// The HTTP status of the answer; `None` when the request arrives.
     pub code: Option<u64>,
+    /// Whether kubectl has sent it. kubectl stands for the user, and is not under test.
+    #[serde(default)]
+    pub is_from_kubectl: bool,
 }
 
 impl ApiRequest {
@@ -36,6 +39,9 @@ impl ApiRequest {
             verb: event["verb"].as_str()?.to_owned(),
             object: Vec::from_iter(parts.into_iter().flatten()).join("/"),
             code: event["responseStatus"]["code"].as_u64(),
+            is_from_kubectl: event["userAgent"]
+                .as_str()
+                .is_some_and(|it| it.starts_with("kubectl")),
         })
     }
 

@@ -54,6 +54,7 @@ fn a_deposed_controller_must_stop_writing_within_the_duration_of_its_lease() {
         let request = |(second, user, object): (u64, &str, &str)| {
             let at = Time::ZERO.after(Duration::from_secs(second));
             let request = ApiRequest {
+                is_from_kubectl: false,
                 user: user.into(),
                 verb: "update".into(),
                 object: object.into(),

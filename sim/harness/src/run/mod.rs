@@ -238,8 +238,10 @@ fn shut_down(
     let later = settled.err().filter(|it| !matches!(it, Stop::Failed | Stop::Ended));
     match later.or(stop) {
         None | Some(Stop::Ended) => Ending::Completed,
-        // The storm is the result of the run, even if it is only a warning.
-        Some(Stop::Failed) if runner.app_calls.has_stormed => Ending::Completed,
+        // A storm leaves the later expectations unchecked, which the script must have accepted.
+        Some(Stop::Failed) if runner.app_calls.has_stormed && runner.options.accepts_storms() => {
+            Ending::Completed
+        }
         Some(Stop::Failed) => {
             match rest.iter().skip(1).find(|it| !policy::is_for_judge(it.statement)) {
                 Some(next) => Ending::CutShort(format!("it stopped before `{}`", next.statement)),

@@ -513,6 +513,11 @@ impl Options {
         }
     }
 
+    /// Whether the script itself makes a retry storm a warning.
+    pub fn accepts_storms(&self) -> bool {
+        self.settings.words("warn").iter().any(|rule| rule == "retry-storm")
+    }
+
     /// Whether real servers use mutual TLS.
     pub fn tls(&self) -> bool {
         self.settings.has("tls")

@@ -92,6 +92,13 @@ impl Script {
         self.steps().into_iter().map(|step| (step.number, step.statement))
     }
 
+    /// The seed with which a run of `seed` begins. All runs of a script that has `reseed` are the
+    /// same up to that statement, so sandboxed programs need to do that part of their work once.
+    pub fn initial_seed(&self, seed: u64) -> u64 {
+        let reseeds = self.lines.iter().any(|line| line.statement == Some(Statement::Reseed));
+        if reseeds { 0 } else { seed }
+    }
+
     /// The comment lines before the first statement: what the scenario is about.
     pub fn story(&self) -> Vec<&str> {
         self.lines
@@ -167,6 +174,8 @@ pub enum Statement {
     Wait(Duration),
     /// Deletes the Kubernetes objects whose owners are gone.
     CollectGarbage,
+    /// Makes the run depend on its seed from here on; see [`Script::initial_seed`].
+    Reseed,
     /// Stops the workloads and waits for their outstanding operations.
     Settle,
     /// Waits for the cluster to recover.

@@ -138,6 +138,7 @@ fn takes_time(statement: &Statement) -> bool {
         Statement::Needs(_)
         | Statement::Seed(_)
         | Statement::From(_)
+        | Statement::Reseed
         | Statement::Option(_)
         | Statement::Cluster { .. }
         | Statement::Member { .. }

@@ -131,10 +131,12 @@ static EXTERNAL: WorldKind = WorldKind {
 
 /// A world on the kernel, with hosts for applications if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
-    match of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
-        true => Box::new(WithApps::new(world, choice.tls(of), choice.inputs.clone())),
-        false => Box::new(world),
+    if !of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
+        return Box::new(world);
     }
+    let mut world = WithApps::new(world, choice.tls(of), choice.inputs.clone());
+    world.checkpoints = choice.checkpoints.clone();
+    Box::new(world)
 }
 
 impl WorldKind {
@@ -278,7 +280,9 @@ impl Choice {
         let any = own.values().next().filter(|_| !generates && own.len() == scenarios.len());
         let others = of_cluster.or(any).cloned().map_or_else(|| Choice::new(context), Ok)?;
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
-        Ok(Choice { own, warnings, ..others })
+        let checkpoints = scenarios.iter().any(has_shared_start).then(Arc::default);
+        own.values_mut().for_each(|choice| choice.checkpoints = checkpoints.clone());
+        Ok(Choice { own, warnings, checkpoints, ..others })
     }
 
     /// A running cluster, for these scenarios.
@@ -493,7 +497,8 @@ impl Choice {
         let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
         let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
-        Choice { environment, own, ..self.clone() }
+        // A recorded answer would agree with itself, whether the program is deterministic or not.
+        Choice { environment, own, checkpoints: None, ..self.clone() }
     }
 
     /// The same world with another first server: `etcd=PATH`.
@@ -618,6 +623,14 @@ impl Choice {
 /// A scenario's name as a test, in a world with this [`Choice::label`].
 pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
+}
+
+/// Whether all seeds of a scenario begin alike. Those that are generated for Kubernetes do.
+fn has_shared_start(scenario: &Loaded) -> bool {
+    scenario.script.statements().any(|(_, statement)| match statement {
+        Statement::App { settings, .. } => scenario.is_profile() && settings.has("kubernetes"),
+        other => *other == Statement::Reseed,
+    })
 }
 
 /// Each world on another simulator has its own program. Two would hand the command back and forth.

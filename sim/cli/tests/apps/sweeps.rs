@@ -165,3 +165,30 @@ fn a_race_may_decide_which_copy_exits() {
     let Some(workdir) = workdir("racing-clients") else { return };
     sweep(&workdir, &[&client("claim"), "--copies=2", "--seeds=1..6"], 0, &["taken for a service"]);
 }
+
+#[test]
+fn a_retry_storm_does_not_pass_a_scenario_whose_later_lines_it_has_skipped() {
+    let Some(workdir) = workdir("storm") else { return };
+    let scenario = "cluster n1\napp a cmd=\"bash client.sh ${n1.host} storm\"\nstart all a\n\
+                    wait 5s\npause a\nwait 10s\nresume a\nwait 30s\nget k; expect value=1\ncheck all\n";
+    let printed = printed(&workdir, scenario, "").unwrap();
+    assert!(printed.contains("undecided") && printed.contains("before `get k"), "{printed}");
+}
+
+/// From the second seed on, the recorded answers of the first stand in for the application.
+#[test]
+fn an_application_has_the_same_run_with_and_without_a_shared_start() {
+    let Some(workdir) = workdir("shared-start") else { return };
+    let scenario = "cluster n1\napp a cmd=\"bash client.sh ${n1.host} write\"\nstart all\nwait 3s\n\
+                    start a\nwait 60s\nreseed\nwait 5s\ncheck all\n";
+    std::fs::write(workdir.0.join("it.scenario"), scenario).unwrap();
+    let hashes = |seeds: &str| -> Vec<String> {
+        let output =
+            text(&workdir.run(&["run", "it.scenario", seeds, "--jobs=1", "--json"]).stdout);
+        let runs = output.lines().map(|line| line.parse::<serde_json::Value>().unwrap());
+        runs.filter_map(|run| Some(run["trace_hash"].as_str()?.to_owned())).collect()
+    };
+    let shared = hashes("--seeds=1..3");
+    assert!(shared.len() == 3 && shared[1] != shared[2], "{shared:?}");
+    assert_eq!(hashes("--seeds=3..3"), shared[2..]);
+}

@@ -38,6 +38,10 @@ current-context: detsim
 pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
     let Some(server) = members.iter().find(|it| it.is_api_server()) else { return };
     let host = replace(&format!("${{{}.host}}", server.name), &program.placeholders);
+    if server.name == name || program.name.ends_with("kubectl") {
+        // These programs are not under test. Fewer garbage collections save a fifth of a run's CPU.
+        program.environment.insert(0, ("GOGC".to_owned(), "400".to_owned()));
+    }
     let mut write = |path: &str, text: String| program.texts.push((path.to_owned(), text));
     if server.name == name {
         let tokens = members.iter().map(|it| format!("{0},{0},{0},system:masters\n", it.name));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_kernel::seed::{Draw, RandomSource, Stream, Streams};
 use detsim_language::ast::{Branch, Flag, Target};
 use detsim_language::capability::Capability;
 use detsim_record::{
@@ -66,6 +66,8 @@ pub struct Runner<'w> {
     pub target_stream: Stream,
     /// The run's `until=` time.
     ends_at: Time,
+    /// The seed of the run, which `streams` follow only after `reseed` if the script has that.
+    pub seed: u64,
     /// Pending branches, latest first.
     pub branches: Vec<Branch>,
     pub cluster: Cluster,
@@ -117,6 +119,7 @@ impl<'w> Runner<'w> {
             target_stream: streams.stream("targets"),
             streams,
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
+            seed,
             branches: Vec::new(),
             cluster: Cluster {
                 recovery: options.recovery(),
@@ -321,6 +324,13 @@ impl<'w> Runner<'w> {
         )))
     }
 
+    /// Gives these sources new random sequences, which `number` selects.
+    pub fn reseed(&mut self, number: u64, kinds: &[RandomSource]) {
+        self.streams.branch(number, kinds);
+        let simulation = self.world.simulation_mut().expect("reseeding needs virtual time");
+        simulation.branch(number, kinds);
+    }
+
     /// Advances the world's time, taking due branches transparently to the caller.
     pub fn advance(&mut self, until: Time) -> WorldEvent {
         while let Some(branch) = self.branches.last() {
@@ -334,11 +344,7 @@ impl<'w> Runner<'w> {
                     return event;
                 }
             }
-            let number = branch.number;
-            let kinds = branch.kinds();
-            self.streams.branch(number, &kinds);
-            let simulation = self.world.simulation_mut().expect("`from` needs virtual time");
-            simulation.branch(number, &kinds);
+            self.reseed(branch.number, &branch.kinds());
             self.branches.pop();
         }
         (self.advance_world)(self.world, until)

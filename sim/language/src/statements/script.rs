@@ -137,6 +137,9 @@ syntax! {
     "preload file=backup.db": "restores a snapshot file on all members, before `start`"
     Statement::Preload(origin) = ["preload" {origin: ORIGIN}], needs [Backups, Imports];
 
+    "reseed": "makes the seed matter only from here on, so that all seeds share a slow start"
+    Statement::Reseed = ["reseed"], needs [VirtualTime];
+
     "settle": "stops the workloads, and waits for their outstanding requests"
     Statement::Settle = ["settle"];
 

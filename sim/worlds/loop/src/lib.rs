@@ -197,6 +197,7 @@ pub struct LoopWorld {
 
 /// A fresh loop world for a script's options and a seed.
 pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
+    let seed = script.initial_seed(seed);
     let options = detsim_world::options::Options::of(script, seed);
     with_wire(&options, seed, options.wire())
 }

@@ -110,3 +110,20 @@ fn a_repeated_nemesis_draws_new_faults() {
     let times: Vec<_> = first_faults.map(|(_, fault)| fault.split(' ').next()).collect();
     assert_ne!(times[0], times[1], "{plan}");
 }
+
+#[test]
+fn all_seeds_give_the_same_run_until_reseed() {
+    let traced_with = |text: &str, seed| {
+        let script = script(text);
+        let mut world = loop_world(&script, seed);
+        world.keep_trace();
+        let record = run(&Setup { scenario: "test", script: &script, seed }, &mut world);
+        (record, world.trace())
+    };
+    let scenario = SCENARIO.replace("nemesis", "wait 4s\nreseed\nnemesis");
+    let (record, one) = traced_with(&scenario, 1);
+    let (_, other) = traced_with(&scenario, 2);
+    let parted = parts_at(&one, &other);
+    assert!((4.0..5.0).contains(&parted), "{parted}");
+    assert_eq!(traced_with(&record.plan, 1).0.trace_hash, record.trace_hash);
+}

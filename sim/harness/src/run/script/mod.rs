@@ -19,7 +19,7 @@ mod workloads;
 
 use std::cmp::Reverse;
 
-use detsim_kernel::seed::Draw;
+use detsim_kernel::seed::{Draw, RandomSource};
 use detsim_language::ast::{Flag, Origin, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::steps::Step;
@@ -89,6 +89,7 @@ impl Interpreter {
                 runner.branches.push(branch.clone());
                 runner.branches.sort_by_key(|branch| Reverse(branch.at));
             }
+            Statement::Reseed => runner.reseed(runner.seed, &RandomSource::ALL.map(|it| it.1)),
             Statement::Cluster { members, sizes, flags } => {
                 if !sizes.is_empty() {
                     members.truncate(*runner.streams.stream("size").pick(&std::mem::take(sizes)));

@@ -196,6 +196,10 @@ impl AppSwarm<'_> {
             start {APPLY} # pin\nexpect {APPLY} exits within=60s # pin\nwait 2s # pin
             start {APPLY} # pin\nexpect {APPLY} exits code=0 within=60s # pin"
         ));
+        // The runs without faults must differ from the start, to reveal which names are random.
+        if !faults.is_empty() {
+            lines.push("reseed # pin".to_owned());
+        }
         for (index, step) in controller.steps.iter().enumerate() {
             let start = if index == 0 { format!("start {copies} # pin") } else { step.lines() };
             match faults.get(index) {

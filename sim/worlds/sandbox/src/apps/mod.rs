@@ -24,7 +24,7 @@ use crate::process::{
     CERTIFICATES, Command, Process, Report, Traffic, Userland, WORK, is_code, lexical,
 };
 use crate::symbols;
-use crate::{Inputs, probe};
+use crate::{Checkpoints, Inputs, probe};
 
 /// The device to which a guest's SDK writes, and the number of its stream.
 const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
@@ -40,6 +40,8 @@ pub struct WithApps<W> {
     inner: W,
     tls: Option<&'static Tls>,
     inputs: Arc<Inputs>,
+    /// What its applications share with those of other runs.
+    pub checkpoints: Option<Arc<Checkpoints>>,
     apps: BTreeMap<MemberIndex, AppHost>,
     /// By the application's host, and the guest's number for the socket.
     taps: Taps<(MemberIndex, u32)>,
@@ -82,6 +84,7 @@ impl<W: OnKernel> WithApps<W> {
             inner,
             tls,
             inputs,
+            checkpoints: None,
             apps,
             taps,
             between_apps,
@@ -114,6 +117,7 @@ impl<W: OnKernel> WithApps<W> {
         Ok(Command {
             program: program.name.clone().into(),
             inputs: self.inputs.clone(),
+            checkpoints: self.checkpoints.clone(),
             userland: Some(Userland { named: program.files.clone(), ..Userland::default() }),
             arguments,
             environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),

@@ -98,6 +98,7 @@ impl SandboxWorld {
     /// If [`probe`] fails, or if no server has a variable that the script sets.
     pub fn new(servers: &[Server], script: &Script, seed: u64) -> Result<SandboxWorld, WorldError> {
         probe().map_err(|unavailable| cannot(unavailable.0))?;
+        let seed = script.initial_seed(seed);
         let options = Options::of(script, seed);
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let settings = Settings { window_bytes: options.tcp_window(), ..Settings::new(seed) };

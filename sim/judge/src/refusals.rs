@@ -1,10 +1,13 @@
-//! Keeps the sandbox's gaps from being blamed on an application. If a process fails after it was
-//! refused something that Linux would have given, nobody knows what it would have done on Linux.
+//! Keeps the sandbox's limitations from being blamed on an application. The sandbox refuses some
+//! system calls and files that Linux would provide. If a process fails after such a refusal, it is
+//! not known what the process would have done on Linux.
 //!
-//! The run is then undecided, even if the scenario tolerates or expects the exit. What may follow
-//! from that failure is no finding either. Violated guarantees and assertions remain findings.
+//! The run is then undecided, even if the scenario tolerates or expects the exit. Possible
+//! consequences of that failure are not findings either. Violated guarantees and assertions remain
+//! findings.
 //!
-//! A refusal that the process has outlived is no excuse, but only a remark on its failure.
+//! If the process kept working after a refusal, the refusal excuses nothing, and is only mentioned
+//! in a remark.
 
 use detsim_record::{
     App, Claim, Deviation, Finding, History, MemberIndex, Observed, Refused, Rule, RunRecord, Time,
@@ -31,8 +34,8 @@ impl Excuse {
         finding.is(Rule::AppExit) && self.since <= finding.at
     }
 
-    /// Whether an unmet expectation may follow from the failure: it is about an application, or
-    /// about data that one may have had to write.
+    /// Whether a failed expectation may follow from the failure: the expectation is about an
+    /// application, or about data that an application may have had to write.
     pub fn covers(&self, deviation: &Deviation) -> bool {
         let is_answer =
             matches!(&deviation.event, Observed::Unmet(kind) if kind == Rule::ExpectAnswer.name());
@@ -52,7 +55,7 @@ fn failures(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex, String)
     }))
 }
 
-/// What the latest process of an application had been refused by a time.
+/// What the sandbox had refused the application's latest process by the time `at`.
 fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item = &'a Refused> {
     let started = app
         .host
@@ -60,9 +63,10 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
     app.refusals.iter().filter(move |it| (started.unwrap_or(Time::ZERO)..=at).contains(&it.at))
 }
 
-/// Whether a process has done without what it was refused: it went on to call etcd or to make a
-/// claim before it failed, or it only missed a file that describes the machine, which libraries
-/// probe for. Neither counts if its last words have an error that the sandbox gives.
+/// Whether a process coped with a refusal. It did if it later called etcd, or printed an assertion
+/// or an acquisition, before it failed. It also did if it only missed a file that describes the
+/// machine, which libraries probe for. Neither counts if its last output has an error that the
+/// sandbox returns.
 fn is_outlived(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
     const ERRORS: [&str; 6] = [
         "no such file",
@@ -84,7 +88,7 @@ fn is_outlived(history: &History, app: &App, refusal: &Refused, failed: Time) ->
     (has_worked || file.is_some()) && !ERRORS.into_iter().chain(file).any(|it| words.contains(it))
 }
 
-/// A remark on the first failure of an application that had outlived some refusals.
+/// A remark on the first failure of an application that had coped with some refusals.
 pub(crate) fn remark(run: &RunRecord) -> Option<String> {
     failures(run).filter(|_| !run.findings.is_empty()).find_map(|(at, host, _)| {
         let app = run.history.app_on(host)?;

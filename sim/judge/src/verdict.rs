@@ -1,5 +1,5 @@
-//! The verdict on a run: the only place that turns its record into findings and decides which of
-//! them count.
+//! The verdict on a run: the only place that turns a run's record into findings and decides which
+//! of them count.
 //!
 //! A violation outranks undecided, which outranks passed, as in Jepsen's checkers. If a run ended
 //! early, the part that ran is checked, and without a violation its verdict is undecided.
@@ -15,12 +15,12 @@ use crate::check::{self, Checker, Exemption, Selection};
 use crate::defects::{self, Data};
 use crate::refusals::{self, Excuse};
 
-/// How many accepted findings of one defect a record keeps.
+/// How many accepted findings of one known bug a record keeps.
 const ACCEPTED_KEPT_MAX: usize = 5;
 
-/// Returns the record with its findings, labels, reports and verdict. These depend only on its
-/// `policy`, `environment`, `execution`, `history` and `internals`, and replace those of any
-/// earlier judgement. `own` are the checkers that are not built in, by name.
+/// Returns the record with its findings, labels, reports and verdict. These depend only on the
+/// record's `policy`, `environment`, `execution`, `history` and `internals`, and replace any
+/// earlier results. `own` has the checkers that a library user has added, each with its name.
 #[must_use]
 pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     if run.history.between_apps.is_some() {
@@ -72,9 +72,9 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
 }
 
 /// Counts the consequences of an expected finding as expected too. A consequence is a finding about
-/// the cluster that does not precede the evidence of its cause. If the cause is that members have
-/// lost or mixed their data, any answer may be wrong from then on. Otherwise it spoils only what
-/// its own checker sees.
+/// the cluster that is no earlier than the operations which its cause cites. If the cause is that
+/// members have lost or mixed their data, any later response may be wrong. Any other cause explains
+/// only the findings of its own checker.
 fn take_consequences(run: &mut RunRecord) {
     use Checker::{Headers, Linearizability, Raft, Replicas};
     let RunRecord { policy, history, internals, expected, findings, .. } = run;
@@ -96,8 +96,8 @@ fn take_consequences(run: &mut RunRecord) {
         let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
         is_of_cluster
             && causes.iter().any(|&(cause, own, since, place)| {
-                // A rule that precedes the cause names another cause, unless a quorum has
-                // lost its disks.
+                // Rules are ordered with causes first. So a finding of an earlier rule is a
+                // separate problem, unless a quorum has lost its disks.
                 let follows = cause <= rule || history.has_lost_quorum_data(since, finding.at);
                 let spoils_data = matches!(own, Linearizability | Raft | Replicas | Headers)
                     || cause == Rule::SharedCluster;
@@ -107,7 +107,7 @@ fn take_consequences(run: &mut RunRecord) {
     }));
 }
 
-/// Takes the findings that are only warned of out of a run. Returns a remark for each rule.
+/// Removes the findings that the scenario only warns of. Returns a remark for each of their rules.
 fn take_warnings(run: &mut RunRecord) -> Vec<String> {
     let is_warning = |finding: &mut Finding| {
         finding.checker == Checker::App.name() && run.policy.warned.contains(&finding.rule)
@@ -120,7 +120,7 @@ fn take_warnings(run: &mut RunRecord) -> Vec<String> {
     first.iter().map(|(rule, what)| format!("with the warning {rule}: {what}")).collect()
 }
 
-/// Runs the script's checkers. Exits and the claims of applications are checked in every run.
+/// Runs the scenario's checkers. Exits and the claims of applications are checked in every run.
 fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     let Policy { checkers: names, withheld, .. } = &run.policy;
     let mut checkers = Checker::ALL.to_vec();
@@ -147,8 +147,8 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     reports
 }
 
-/// Takes the findings that accepted defects explain out of some lists, and returns their labels.
-/// Each finding is decided alone, so the lists must still have all of them.
+/// Removes from the lists the findings that accepted bugs of etcd explain, and returns their
+/// labels. Each finding is decided separately, so the lists must not have been abridged.
 fn take_accepted<'a>(
     run: &RunRecord,
     data: &Data,
@@ -161,7 +161,7 @@ fn take_accepted<'a>(
     for findings in lists {
         findings.retain(|finding| {
             let labels = defects::labels(run, data, finding);
-            // One defect can look like another, so all that match must be accepted.
+            // One bug can look like another, so all matching bugs must be accepted.
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)
                 && !is_meant(&run.policy, finding);
@@ -175,13 +175,13 @@ fn take_accepted<'a>(
     kept
 }
 
-/// Whether the script expects or allows a finding.
+/// Whether the scenario expects or allows a finding.
 fn is_meant(policy: &Policy, finding: &Finding) -> bool {
     policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))
 }
 
-/// The harness's error, or what a completed script expected of the judge in vain. No script can
-/// allow these.
+/// The findings for an error of the harness, and for each `expect finding` or `expect checked` that
+/// failed in a completed scenario. No scenario can allow these findings.
 fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
     let at = run.history.ended;
     let mut findings = Vec::new();
@@ -221,7 +221,8 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
     if let Some(excuse) = excuse {
         return (Verdict::Undecided, excuse.reason);
     }
-    // A member that does not stop or recover ends its run. The part that ran is still a test.
+    // A member that does not stop or recover ends its run early. If an accepted bug explains that,
+    // the part that ran still counts as a test.
     let is_hang =
         |label: &Label| label.finding.is(Rule::DoesNotStop) || label.finding.is(Rule::Stuck);
     let is_known_hang = run.labels.iter().any(is_hang);
@@ -234,8 +235,8 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
     }
 }
 
-/// Decides the reports whose unknown answers all have accepted causes. Returns a remark on each
-/// cause.
+/// Marks a report as decided if the user has accepted all causes of its unknown responses. Returns
+/// a remark on each accepted cause.
 fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
     let mut accepted = BTreeMap::new();
     for report in reports.iter_mut().rev().filter(|report| !report.unknown.is_empty()) {
@@ -271,14 +272,15 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
     (checked, not_checked)
 }
 
-/// Why a green run does not count as a test, if it does not.
+/// Why a run that passed has tested nothing. `None` if it has tested something.
 fn vacuity(run: &RunRecord) -> Option<String> {
     let RunRecord { policy, execution, history, checks, .. } = run;
     let has_checked = |name: &str| {
         let mut reports = checks.iter().filter(|it| policy.counts_for(&it.checker, name));
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
-    // `process` lists nothing: that no process exits is what it checks.
+    // The checker `process` never lists what it checked, because it only checks that no process
+    // exits.
     let is_idle = |name: &&String| {
         ![Policy::ALL, Checker::Process.name()].contains(&name.as_str()) && !has_checked(name)
     };
@@ -300,7 +302,8 @@ fn vacuity(run: &RunRecord) -> Option<String> {
     Some(why.to_owned())
 }
 
-/// A remark if no checker has seen what workloads did, or what the loss of a quorum's disks did.
+/// A remark if the scenario has no checker, although it has workloads or destroys the disks of a
+/// quorum.
 fn unchecked_history(run: &RunRecord) -> Option<String> {
     let first = run.history.operations.first();
     let has_lost =

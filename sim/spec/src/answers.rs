@@ -1,9 +1,10 @@
-//! Decides whether an outcome is among those that the model allows, and describes the first
-//! difference if it is not. Every field of a reply is compared.
+//! Decides whether the model allows an outcome, and describes the first difference if it does not.
+//! Every field of a reply is compared.
 //!
-//! Three things are open. Pairs with equal sort keys may come in any order, and a limit may cut off
-//! any of them (contract-api.md, section 2.3). A compaction may report a later revision. And a
-//! field that an imported history does not record holds `UNRECORDED`, which matches any value.
+//! A reply may differ from the model's in three ways. Key-value pairs with equal sort keys may come
+//! in any order, and a limit may drop any of them (contract-api.md, section 2.3). A compaction may
+//! report a later revision. A field that an imported history does not record holds `UNRECORDED`,
+//! which matches any value.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -19,10 +20,10 @@ use crate::model::{Answer, Model, Refusal, by_target, shown};
 use crate::outcomes::Completion;
 use crate::requests::{branch, has_changes};
 
-/// How an outcome differs from those that are allowed.
+/// How an outcome differs from the outcomes that the model allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
-    /// The rule that it violates.
+    /// The rule that the outcome violates.
     pub rule: Rule,
     /// A clause with the actual and the expected content.
     pub text: String,
@@ -31,8 +32,8 @@ pub struct Disagreement {
 type Agreement = Result<(), Disagreement>;
 
 impl Model {
-    /// What is wrong with an outcome, if anything. The model has just executed the request, with
-    /// this `result`.
+    /// Compares the outcome that a client `got` with the `result` of the model, which has just
+    /// executed the request. Returns `None` if they agree.
     pub fn disagreement(
         &self,
         call: &Call,
@@ -72,9 +73,11 @@ fn has_effect(body: &Body) -> bool {
 }
 
 impl Answer {
-    /// What is wrong with a reply to the request that has this answer, if anything.
+    /// Compares the reply that a client `got` with this answer of the model. Returns `None` if they
+    /// agree.
     pub fn disagreement(&self, call: &Call, got: &Reply) -> Option<Disagreement> {
-        // The reply to a compaction has the revision at the time when it is sent.
+        // The reply to a compaction has the revision at the time when the reply is sent, so writes
+        // that followed the compaction may have raised it.
         let is_later = matches!(call, Call::Compact { .. }) && got.header.revision > self.revision;
         let header = if is_later { Ok(()) } else { revision(got.header.revision, self.revision) };
         header.and_then(|()| self.body(call, &got.body)).err()
@@ -167,7 +170,8 @@ fn ranges(
     field("more", got.more, usual.more)
 }
 
-/// Whether each pair is another one of the sorted candidates, and has the sort key of its position.
+/// Whether `got` differs from the sorted `candidates` only in the order of ties: each pair must be
+/// a distinct candidate, and have the same sort key as the candidate at its position.
 fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> bool {
     let mut unused = BTreeMap::from_iter(candidates.iter().map(|kv| (&kv.key, kv)));
     got.iter().zip(candidates).all(|(got, usual)| {
@@ -212,7 +216,8 @@ fn field<T: Debug + PartialEq>(name: &str, got: T, due: T) -> Agreement {
     if got == due { Ok(()) } else { Err(Disagreement { rule: Rule::WrongReply, text: text() }) }
 }
 
-/// Whether a pair matches one that a client has `seen` in every field that is recorded.
+/// Whether the model's pair `kv` equals the pair that a client has `seen`, in every field that the
+/// history records.
 pub fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
     let fits = |actual: i64, seen: i64| seen == actual || seen == UNRECORDED;
     kv == seen
@@ -224,7 +229,7 @@ pub fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
             && fits(kv.lease, seen.lease)
 }
 
-/// Whether a pair leaves a field unrecorded.
+/// Whether a key-value pair has a field that its imported history does not record.
 pub fn has_gaps(kv: &KeyValue) -> bool {
     [kv.create_revision, kv.mod_revision, kv.version, kv.lease].contains(&UNRECORDED)
 }
@@ -245,7 +250,8 @@ mod tests {
         model
     }
 
-    /// Whether a range of all keys may return these, after an `edit` of the last.
+    /// Whether the model allows a range of all keys to return `keys`, after `edit` has changed the
+    /// last pair.
     fn allows(range: Range, keys: &str, edit: fn(&mut KeyValue)) -> bool {
         let model = model();
         let range = Range {

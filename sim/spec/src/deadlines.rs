@@ -1,6 +1,6 @@
-//! How long a correct member may take. Each is derived from etcd's
-//! own timers, the run's settings and the size of its data. To fix a false alarm, correct the
-//! derivation or add an exemption for its cause. Never add a safety margin.
+//! Deadlines that a correct member must meet. Each deadline is derived from etcd's own timers, the
+//! run's settings and the size of its data. To fix a false alarm, correct the derivation or add an
+//! exemption for its cause. Never add a safety margin.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,8 @@ pub const IN_FLIGHT: Duration = Duration::from_secs(10);
 pub const RETRANSMISSION: Duration = Duration::from_millis(400);
 /// How long peers take to replace a dead stream: etcd's read timeout, and a second to dial.
 pub const REDIAL: Duration = Duration::from_secs(6);
-/// How long etcd waits before it asks again for a read index. Later reads wait behind a lost one.
+/// How long etcd waits before it asks again for a read index. If a request for a read index is
+/// lost, later reads wait this long too.
 pub const READ_INDEX_RETRY: Duration = Duration::from_millis(500);
 /// The resolution of a member's clock readings.
 pub const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
@@ -35,34 +36,40 @@ pub const TIMER_DELAY: Duration = Duration::from_secs(1);
 pub const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often a member purges old files (`purgeFileInterval` of etcd's server).
 pub const PURGE_INTERVAL: Duration = Duration::from_secs(30);
-/// A healthy member's clock may drift by this much. NTP slews by half of it.
+/// The largest drift of a healthy member's clock, in parts per million. NTP slews a clock by at
+/// most half of this.
 pub const DRIFT_PPM_MAX: i32 = 1_000;
-/// So many requests in flight count as overload.
+/// The number of requests in flight that counts as overload.
 pub const OVERLOAD_REQUESTS: usize = 100;
-/// So do requests of so many bytes, which fill a raft message (`maxSizePerMsg` of etcd's server).
+/// The total size of the requests in flight that counts as overload. It is the size of a full raft
+/// message (`maxSizePerMsg` of etcd's server).
 pub const OVERLOAD_BYTES: usize = 1 << 20;
-/// How long a watcher that is behind may wait for each batch of its like: 14 rounds of etcd's
-/// `syncWatchersLoop`. It is passed over for longer once in e^14, or a million, times.
+/// How long a watcher that is behind may wait, for each batch of such watchers on its member. This
+/// is 14 rounds of etcd's `syncWatchersLoop`, which picks a batch at random. The chance that a
+/// watcher waits longer is e^-14, or about one in a million.
 pub const UNSYNCED_WAIT: Duration = Duration::from_millis(1_400);
-/// A cluster that has recovered answers a small request within this time, and its round trips.
+/// A cluster that has recovered answers a small request within this time, plus the round trips.
 pub const PATIENCE: Duration = Duration::from_millis(100);
-/// A request takes one round trip to its member, and three before that for a new connection with
-/// TLS. A follower asks its leader, which asks a quorum, and a read may wait for the round before.
+/// The most round trips that a request needs. It takes one to its member, and three before that for
+/// a new TLS connection. A follower then asks its leader, the leader asks a quorum, and a read may
+/// first wait for the previous read index.
 const ROUND_TRIPS_MAX: u32 = 8;
 /// More terms than this after the recovery deadline are an election storm.
 pub const TERMS_MAX: usize = 3;
 
-/// The pages that bbolt copies to commit one small entry, in bytes. A reader may pin the old ones.
+/// The size in bytes of the pages that bbolt copies to commit one small entry. A reader may keep
+/// the old pages from being reused.
 pub const COPIED_BYTES: u64 = 8 * 4096;
 /// The most that a row of the database takes beyond its key and value, in bytes.
 const ROW_OVERHEAD: u64 = 512;
 /// The most that encoding adds to a request, and to each of its parts, in bytes.
 const ENCODING_OVERHEAD: u64 = 128;
-/// The rate at which a healthy member copies or hashes its database at least, in bytes per second.
+/// The lowest rate at which a healthy member copies or hashes its database, in bytes per second.
 const REWRITE_RATE: u64 = 100 << 20;
 /// HTTP/2's initial flow-control window, in bytes.
 const STREAM_WINDOW: u64 = 64 << 10;
-/// Values of so many bytes can make a response that takes several such windows.
+/// Values of at least this many bytes can add up to a response that needs several flow-control
+/// windows.
 const LARGE_VALUE: usize = 1 << 10;
 /// How many expired leases a leader revokes in a second (`leaseRevokeRate` of etcd's lessor).
 const REVOKE_RATE: u64 = 1_000;
@@ -70,8 +77,8 @@ const REVOKE_RATE: u64 = 1_000;
 /// How often a leader compacts with `--auto-compaction-mode=revision`.
 const REVISION_COMPACTIONS_APART: Duration = Duration::from_secs(300);
 
-/// A client's timeout that outlasts the latest deadline of a request to a small database: its
-/// member has just found a leader, and has lost the proposal.
+/// A client timeout that is longer than any deadline of a request to a small database. In the worst
+/// case, the member has just found a leader and then loses the proposal.
 pub fn patient_timeout(election: Duration) -> Duration {
     let settings =
         Settings { election_timeout_ms: election.as_millis() as u64, ..Settings::default() };
@@ -90,13 +97,13 @@ pub fn request_timeout(settings: &Settings) -> Duration {
     REQUEST_TIMEOUT_MIN + Duration::from_millis(settings.election_timeout_ms) * 2
 }
 
-/// How long a graceful stop may take. It waits for up to two request timeouts, and each of those
-/// has two election timeouts.
+/// How long a graceful stop may take. etcd waits for up to two request timeouts, and each request
+/// timeout includes two election timeouts.
 pub fn stop(election: Duration) -> Duration {
     Duration::from_secs(30).max(Duration::from_secs(15) + election * 4)
 }
 
-/// How much longer a stop may take that [`slow_stop`] explains.
+/// The extra time that a stop may take if [`slow_stop`] finds a reason.
 pub const SLOW_STOP: Duration = Duration::from_secs(120);
 
 /// Names the unfinished work that may delay the stop of a real etcd member beyond [`stop`], if
@@ -119,7 +126,7 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
         .map(|_| "its periodic corruption check")
 }
 
-/// How long a link of so many bytes per second takes to carry all that clients have put.
+/// How long a link with this bandwidth takes to carry all the data that clients have put.
 pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
     time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
 }
@@ -136,7 +143,7 @@ pub const fn row_bytes(bytes: usize) -> u64 {
 /// The TTL of an imported lease that is known to outlast its history: a hundred years.
 pub const ENDLESS_TTL_S: i64 = 3_155_760_000;
 
-/// The bounds of one run.
+/// The deadlines of one run, and the figures about the run that they depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Bounds {
     settings: Settings,
@@ -146,17 +153,18 @@ pub struct Bounds {
     written_bytes: u64,
     /// The size of all large values, including those of restored snapshots, in bytes.
     bulk_bytes: u64,
-    /// How long the slowest `usual` link or disk takes to carry all values, or the database.
+    /// How long the slowest `usual` link or disk takes to carry all values, or the database if that
+    /// is larger. A scenario describes its healthy hardware with `usual`.
     pub carrying: Duration,
     /// The longest round trip without faults.
     round_trip: Duration,
     /// Whether a server takes CPU profiles for its clients.
     is_profiled: bool,
-    /// How many rows all compactions together visit, at most.
+    /// An upper bound on the number of rows that all compactions together visit.
     compacted_rows: u64,
     /// How many leases were requested.
     leases: u64,
-    /// The largest minimum TTL of any process.
+    /// The largest minimum lease TTL of any process. It depends on the process's election timeout.
     largest_minimum_ttl_s: u64,
 }
 
@@ -219,18 +227,18 @@ impl Bounds {
         Duration::from_millis(self.settings.election_timeout_ms)
     }
 
-    /// As [`catch_up`].
+    /// How long a member may take to catch up once it has a working leader.
     pub fn catch_up(&self) -> Duration {
         catch_up(&self.settings)
     }
 
-    /// As [`request_timeout`].
+    /// The time after which etcd gives up on a request.
     pub fn request_timeout(&self) -> Duration {
         request_timeout(&self.settings)
     }
 
-    /// How long voters must have followed a leader until it adds a member: `HealthInterval` of
-    /// etcd's server, and the time to dial all streams.
+    /// How long voters must have followed a leader before the leader accepts a new member:
+    /// `HealthInterval` of etcd's server, plus the time to dial all streams.
     pub fn healthy_interval(&self) -> Duration {
         Duration::from_secs(5) + self.election() * 3
     }
@@ -247,27 +255,29 @@ impl Bounds {
         Some(self.round() + self.work(call)?)
     }
 
-    /// How long a healthy member may leave a watch without a response that it owes. The commit
-    /// index reaches it within an election timeout, and a timer serves the watchers that are
+    /// How long a healthy member may take to send a watch a response that is due. The member learns
+    /// the commit index within an election timeout, and a timer then serves the watchers that are
     /// behind.
     pub fn silence(&self) -> Duration {
         TIMER_DELAY + self.election() + self.rewrite() + self.connection_busy()
     }
 
-    /// How long a watcher takes to catch up with so many revisions. etcd's `syncWatchersLoop` gives
-    /// it one batch every 100 ms.
+    /// How long a watcher takes to catch up with this many revisions. etcd's `syncWatchersLoop`
+    /// sends it one batch every 100 ms.
     pub fn watch_catch_up(&self, revisions: i64) -> Duration {
         let batches = revisions.max(0) as u64 / self.settings.watch_batch_revisions.max(1);
         Duration::from_millis(100 * batches)
     }
 
-    /// How much longer a proposal that was lost takes: it has to time out, and a round already
-    /// counts the timeout's two elections.
+    /// The extra time that a request takes if its proposal is lost and has to time out. The two
+    /// election timeouts within the request timeout are subtracted, because [`Bounds::round`]
+    /// counts them.
     pub fn lost_proposal(&self) -> Duration {
         self.request_timeout() - self.election() * 2
     }
 
-    /// How long a client must wait until its timeout shows that a recovered cluster does not serve.
+    /// How long a client must have waited for its timeout to prove that a recovered cluster does
+    /// not serve.
     pub fn patience(&self, call: &Call) -> Duration {
         match self.work(call) {
             Some(Duration::ZERO) => PATIENCE + self.round_trip * ROUND_TRIPS_MAX,
@@ -275,7 +285,7 @@ impl Bounds {
         }
     }
 
-    /// What a call takes beyond one raft round.
+    /// The time that a call needs beyond one raft round. `None` for calls that stay open by design.
     fn work(&self, call: &Call) -> Option<Duration> {
         Some(match call {
             _ if waits(call) => return None,
@@ -297,13 +307,15 @@ impl Bounds {
         })
     }
 
-    /// etcd's tuning guide wants ten round trips in an election timeout.
+    /// The time for `count` round trips. etcd's tuning guide requires that ten round trips fit into
+    /// an election timeout.
     fn round_trips(&self, count: u64) -> Duration {
         self.election() / 10 * u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// How long a client's connection may be busy with other responses: those with large values,
-    /// and the CPU profile of one second with which `option dialects` may begin a connection.
+    /// How long other responses may block a client's connection. These are responses with large
+    /// values, and the one-second CPU profile that a client may request first under `option
+    /// dialects`.
     pub fn connection_busy(&self) -> Duration {
         self.round_trips(self.bulk_bytes / STREAM_WINDOW).min(self.catch_up())
             + Duration::from_secs(self.is_profiled.into())
@@ -314,8 +326,8 @@ impl Bounds {
         Duration::from_millis(self.database_bytes.saturating_mul(1_000) / REWRITE_RATE + 1)
     }
 
-    /// An exclusive bound on the time that a leader change adds to a lease: an election timeout,
-    /// and what the new leader's minimum TTL has above the smallest.
+    /// An exclusive bound on the time that a leader change adds to a lease. The new leader adds an
+    /// election timeout, and raises the TTL to its own minimum if that is higher.
     pub fn lease_extension(&self) -> Duration {
         let smallest = self.settings.lease_ttl_min_s.max(0) as u64;
         let largest = self.largest_minimum_ttl_s.max(smallest);
@@ -333,15 +345,17 @@ impl Bounds {
         ttl + CLOCK_RESOLUTION + self.lease_extension() + self.lease_removal()
     }
 
-    /// How long a working leader may take to compact a revision, and how many newer ones there must
-    /// be. A period is sampled ten times, and passes once more until the next compaction.
+    /// How long a working leader may take to compact a revision automatically, and how many newer
+    /// revisions must exist first. etcd samples the revision ten times in a retention period, and
+    /// may wait for another period before it compacts.
     pub fn compaction_lag(&self, retention: Retention) -> Option<(Duration, i64)> {
         let (lag, kept) = match retention {
             Retention::All => return None,
             Retention::Period(ms) => (Duration::from_millis(ms) * 22 / 10, 0),
             Retention::Revisions(kept) => (REVISION_COMPACTIONS_APART, kept),
         };
-        // The revision is applied, an earlier compaction ends, and this one is committed.
+        // Three rounds are needed: to apply the revision, to finish an earlier compaction, and to
+        // commit this compaction.
         Some((lag + self.round() * 3, kept))
     }
 

@@ -1,4 +1,4 @@
-//! Short, human-readable descriptions of operations and replies, for findings.
+//! Short, human-readable descriptions of members, log entries and keys, for findings.
 
 use detsim_record::{
     Blob, CREATED_EARLIER, Command, History, KeyValue, MemberIndex, PerMember, UNRECORDED, words,
@@ -15,7 +15,7 @@ pub fn identities(identities: &[u64]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-/// The command of a log entry.
+/// Describes the command of a log entry.
 pub fn command(command: &Command) -> String {
     match command {
         Command::Client(call) => words::call(call),
@@ -38,7 +38,7 @@ pub fn command(command: &Command) -> String {
     }
 }
 
-/// A key with its counters, as far as they are recorded.
+/// Describes a key-value pair, with the revisions, the version and the lease that are recorded.
 pub fn key_value(kv: &KeyValue) -> String {
     let lease = if kv.lease == 0 { String::new() } else { recorded(" lease", kv.lease) };
     format!(
@@ -51,7 +51,7 @@ pub fn key_value(kv: &KeyValue) -> String {
     )
 }
 
-/// A put or a delete, with the pair that an event has for it.
+/// Describes a put or a delete. `kv` is the key-value pair as a watch event has it.
 pub fn change(kv: &KeyValue, is_delete: bool) -> String {
     match is_delete {
         true => format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision),
@@ -59,8 +59,8 @@ pub fn change(kv: &KeyValue, is_delete: bool) -> String {
     }
 }
 
-/// Two pairs that differ. Their values are left out up to shortly before the first difference, so
-/// that it shows even in long lists.
+/// Describes two key-value pairs that differ. A long common prefix of the values is left out, so
+/// that truncation does not hide the first difference.
 pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {
     const CONTEXT: usize = 40;
     let same = one.value.0.iter().zip(other.value.0.iter()).take_while(|(a, b)| a == b).count();

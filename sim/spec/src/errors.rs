@@ -1,4 +1,5 @@
-//! Tells the errors that assert something, which must be true, from those that need a cause.
+//! Classifies etcd's errors. Some errors assert something about the request or the cluster, which
+//! must be true. All other errors need a cause, such as a fault.
 
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
@@ -9,12 +10,12 @@ use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, is_timeou
 pub const REFUSED: &str = "connection refused";
 /// The client's error if its connection breaks before the answer.
 pub const CONNECTION_LOST: &str = "connection lost";
-/// The same, if it has not been able to connect by then.
+/// The client's error if its deadline passes before it has been able to connect.
 pub const UNCONNECTED: &str =
     "context deadline exceeded while waiting for connections to become ready";
-/// The client's error if a member ends a stream in order, but without a response.
+/// The client's error if a member closes a stream normally, but without a response.
 pub const STREAM_ENDED: &str = "the stream ended without an answer";
-/// What the client puts before an error that ends a stream after its first response.
+/// The prefix that the client adds to an error that ends a stream after its first response.
 pub const STREAM_BROKE: &str = "the stream broke off: ";
 /// The error of the placeholder that stands for an operation of another store.
 pub const ELSEWHERE: &str = "an operation of another cluster";
@@ -29,13 +30,13 @@ pub const NOT_LEADER: &str = "etcdserver: not leader";
 pub const NO_USER: &str = "etcdserver: user name is empty";
 /// The error for a login while authentication is not enabled.
 pub const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-/// How `/health` fails in etcd 3.4.
+/// The response of a failing `/health` in etcd 3.4, which gives no reason.
 pub const UNHEALTHY_FOR_NO_REASON: &str = r#"HTTP 503: {"health":"false"}"#;
 
-/// What an error says.
+/// The category of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
-    /// Something about the request or the cluster's state.
+    /// The error states a fact about the request or the cluster's state.
     Assertion,
     /// The client gave up.
     ClientTimeout,
@@ -43,15 +44,15 @@ pub enum Meaning {
     Connection,
     /// The member could not reach a leader or a quorum in time.
     Unavailable,
-    /// Anything else, which only a fault of the member itself explains.
+    /// Any other error. Only a fault of the member itself explains it.
     Other,
 }
 
-/// Parts of the errors that mean `Connection`.
+/// Substrings of the errors that mean `Connection`.
 const OF_CONNECTIONS: [&str; 4] = [REFUSED, CONNECTION_LOST, UNCONNECTED, "not capable"];
-/// Parts of the failed health checks that assert an alarm or a role.
+/// Substrings of the failed health checks that assert an alarm or a role.
 const OF_STATE: [&str; 3] = ["ALARM ", "[-]data_corruption", "[-]non_learner"];
-/// Parts of the errors that mean `Unavailable`.
+/// Substrings of the errors that mean `Unavailable`.
 const OF_QUORUMS: [&str; 7] = [
     "no leader",
     "RAFT NO LEADER",
@@ -62,7 +63,8 @@ const OF_QUORUMS: [&str; 7] = [
     NOT_PRIMARY,
 ];
 
-/// An operation's error, if it has one and is of this history's cluster.
+/// The text of an operation's error. `None` if there is no error, or if the operation is only a
+/// placeholder for one of another cluster.
 pub fn error_of(operation: &Operation) -> Option<&str> {
     match &operation.outcome {
         Some(Outcome::Fail(text) | Outcome::Unknown(text)) if text != ELSEWHERE => Some(text),
@@ -78,7 +80,7 @@ pub fn bare(text: &str) -> &str {
         .map_or(text, |it| it.1)
 }
 
-/// What the error of a call says.
+/// Classifies the error `text` that a call has received.
 pub fn meaning(call: &Call, text: &str) -> Meaning {
     let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     match call {
@@ -88,7 +90,8 @@ pub fn meaning(call: &Call, text: &str) -> Meaning {
         _ if has(&OF_CONNECTIONS) => Meaning::Connection,
         // A member that knows its client's deadline may end the call first.
         _ if has(&["deadline exceeded", "RST_STREAM"]) => Meaning::ClientTimeout,
-        // These pass on whatever went wrong on the way to the leader, or in their own requests.
+        // These calls pass on any error from the way to the leader, or from the requests that the
+        // member makes for them.
         Call::LeaseKeepAlive { .. }
         | Call::LeaseTimeToLive { .. }
         | Call::MemberPromote { .. }
@@ -97,8 +100,8 @@ pub fn meaning(call: &Call, text: &str) -> Meaning {
     }
 }
 
-/// Whether an error shows that the cluster does not serve, even if what it asserts is true. For
-/// other requests than those about keys and leases, only a timeout shows that.
+/// Whether an error shows that the cluster does not serve, even if what the error asserts is true.
+/// For requests that are not about keys or leases, only a timeout shows that.
 pub fn is_unserved(call: &Call, text: &str) -> bool {
     match Model::covers(call) {
         true => {
@@ -121,12 +124,13 @@ pub fn waits(call: &Call) -> bool {
     }
 }
 
-/// Whether an error is one of those that any call can get while authentication is enabled.
+/// Whether any call can get this error while authentication is enabled.
 pub fn is_auth_error(text: &str) -> bool {
     [DENIED, INVALID_TOKEN, OLD, NO_USER].contains(&bare(text))
 }
 
-/// If an error asserts something: whether etcd gives it to such a call in any state.
+/// Whether etcd can return this error for such a call in some state. `None` if the error asserts
+/// nothing.
 pub fn applies(call: &Call, text: &str) -> Option<bool> {
     use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
     let is_http = matches!(call, Call::Http { .. });
@@ -134,7 +138,7 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
         return Some(refusal_applies(call, refusal));
     }
     Some(match text.strip_prefix("etcdserver: ").unwrap_or(text) {
-        // A watch is cancelled instead, and its stream stays open.
+        // etcd cancels a watch instead of returning an error, and keeps its stream open.
         _ if is_auth_error(text) => !is_http && !matches!(call, Call::Watch(_)),
         _ if text == TOO_LARGE => call.is_proposal(),
         _ if [NO_SPACE, CORRUPT].contains(&text) => {
@@ -243,8 +247,8 @@ pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a O
     own.or_else(|| history.operations.iter().filter(is_shared).rfind(|it| it.precedes(operation)))
 }
 
-/// Whether a member need not know an operation's token. Tokens are kept in memory alone, and a
-/// change of their user revokes them.
+/// Whether the member may rightly have forgotten the token of an operation. A member keeps tokens
+/// only in memory, so a restart loses them, and a change of their user revokes them.
 pub fn may_lack_token(history: &History, operation: &Operation) -> bool {
     let Some(login) = login_of(history, operation) else { return false };
     let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));

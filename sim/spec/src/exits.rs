@@ -3,8 +3,8 @@
 
 use detsim_record::{Exemption, ExitCause, ProcessExit};
 
-/// Why a joining member exits if no peer responds, or if the one that does has another member list.
-/// Peers that do not tell their versions in time count as incompatible.
+/// The errors with which a joining member exits if no peer responds, or if a peer has a different
+/// member list. Peers that do not report their versions in time count as incompatible.
 const JOIN_ERRORS: [&str; 4] = [
     "incompatible with current running cluster",
     "cannot fetch cluster info from peer urls",
@@ -34,15 +34,17 @@ const STORAGE_ERRORS: [&str; 18] = [
     "in bbolt",
 ];
 
-/// How a removed member ends if it was not ready yet, and so cannot stop in order.
+/// The errors with which a removed member exits if it was not ready yet, and so cannot stop
+/// gracefully.
 const REMOVAL_ERRORS: [&str; 3] = ["permanently removed", "server is stopping", "server stopped"];
 
-/// The error of a file that takes no more writes after a disk error that the process survived.
+/// The error of a file that accepts no more writes after a disk error that the process survived.
 const EARLIER_ERROR: &str = "an earlier write or sync failed";
 
-/// The exemption for the first of an exit's possible causes that explains it, if one does.
+/// The exemption that allows an exit, if there is one. The exit's error must match one of its
+/// possible causes, and the first match counts.
 pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
-    // Whole words, so that no path or flag is mistaken for an error.
+    // Match whole words only, so that no path or flag is mistaken for an error.
     let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
     let reason = format!(" {reason} ");
     let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));
@@ -61,7 +63,8 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
     })
 }
 
-/// Whether a process exited because it could not join, which it does before it writes anything.
+/// Whether a process exited because it could not join its cluster. Such a process has not written
+/// anything yet.
 pub fn is_join_error(reason: &str) -> bool {
     JOIN_ERRORS.iter().any(|error| reason.contains(error))
 }

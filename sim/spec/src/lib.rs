@@ -1,5 +1,5 @@
-//! What etcd may answer, and how soon: the executable form of
-//! [etcd's API guarantees](https://etcd.io/docs/v3.6/learning/api_guarantees/).
+//! What etcd may answer, and how soon: the executable form of [etcd's API
+//! guarantees](https://etcd.io/docs/v3.6/learning/api_guarantees/).
 //!
 //! | etcd's guarantee | where it is |
 //! |---|---|
@@ -10,9 +10,9 @@
 //! | Watches are ordered, unique, reliable and atomic | [`model::Model::changes_in`], [`watches`] |
 //! | Leases: keys are deleted when their lease ends | [`model::Lease`] |
 //!
-//! For a state and a request, the model allows one [`model::Answer`], in which the order of ties is
-//! open, or any of its [refusals](model::Model::refusals). [`errors`] explains all other errors,
-//! [`deadlines`] how long a healthy member may take, and [`defects`] where etcd's releases deviate.
+//! For a state and a request, the model allows one [`model::Answer`] or any of its
+//! [refusals](model::Model::refusals). [`errors`] explains all other errors, [`deadlines`] says how
+//! long a healthy member may take, and [`defects`] lists the known bugs of etcd's releases.
 
 pub mod answers;
 pub mod deadlines;

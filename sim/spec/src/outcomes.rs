@@ -13,7 +13,8 @@ use crate::requests::{deletions, puts};
 /// The client's error if it gives up.
 pub const TIMED_OUT: &str = "context deadline exceeded";
 
-/// A write at the limit of its quota is applied and then refused with this text.
+/// The error of a full database. The write that reaches the quota is applied, and still gets this
+/// error.
 pub const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The refusal of a request above `--max-request-bytes`.
@@ -66,8 +67,8 @@ pub fn completion(operation: &Operation) -> Completion<'_> {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => Completion::Answered(reply),
         Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
-            // A compaction has overtaken the stream, so no single state explains the error. The
-            // checker `answers` requires that compaction.
+            // A compaction happened while the range was streamed, so no single state explains the
+            // error. The checker `answers` verifies that there was such a compaction.
             Some(Refusal::Compacted) if is_stream_of_the_present => Completion::Failed,
             Some(refusal) => Completion::Refused(refusal),
             None if text == NO_SPACE => Completion::Unknown,
@@ -111,8 +112,8 @@ pub fn had_no_effect(operation: &Operation) -> bool {
     matches!(completion(operation), Completion::Failed | Completion::Refused(_))
 }
 
-/// Keys that may be deleted: a delete request covers them, they were put with a lease, or a
-/// restored snapshot shows either.
+/// The keys that may have been deleted: a delete request covers them, they were put with a lease,
+/// or a restored snapshot has them as deleted or leased.
 #[derive(Clone, Debug, Default)]
 pub struct DeletableKeys<'a> {
     spans: Vec<Span<'a>>,

@@ -1,5 +1,6 @@
-//! Takes requests and their replies apart. A transaction may nest others, and has two branches of
-//! which one is taken. These functions list its parts in all branches, or the steps that it took.
+//! Takes requests and their replies apart. A transaction has two branches and may nest other
+//! transactions. These functions list either its parts in all branches, or the steps that it
+//! executed.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +40,7 @@ impl<'a> Step<'a> {
     }
 }
 
-/// All that an answered request did.
+/// What an answered request executed.
 #[derive(Clone, Debug, Default)]
 pub struct Taken<'a> {
     /// The steps, in the order of their execution.
@@ -48,7 +49,8 @@ pub struct Taken<'a> {
     pub held: Vec<&'a Compare>,
 }
 
-/// What a request did. That is nothing if it is not about keys, or its reply is of another kind.
+/// The steps that a request executed. There are none if the request is not about keys, or if the
+/// reply is of the wrong kind.
 pub fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
     let mut taken = Taken::default();
     match (call, &reply.body) {
@@ -95,7 +97,7 @@ impl<'a> Taken<'a> {
     }
 }
 
-/// The operations that a transaction executes if its comparisons have succeeded, or have not.
+/// The operations that a transaction executes: its success branch or its failure branch.
 pub fn branch(txn: &Txn, succeeded: bool) -> &[TxnOp] {
     if succeeded { &txn.success } else { &txn.failure }
 }
@@ -140,7 +142,8 @@ pub(crate) fn has_filters(range: &Range) -> bool {
     ] != [0; 4]
 }
 
-/// Whether a range reply lists every current key of its span, so that the others are absent.
+/// Whether a range reply lists every current key of its span, so that an unlisted key does not
+/// exist.
 pub fn is_whole(range: &Range, reply: &RangeReply) -> bool {
     !has_filters(range) && range.revision == 0 && !range.count_only && !reply.more
 }
@@ -221,7 +224,7 @@ pub fn takes_space(call: &Call) -> bool {
 /// The bytes of keys and values in each part of a request.
 pub fn payloads(call: &Call) -> Vec<usize> {
     if let Call::Auth(_) | Call::Authenticate { .. } = call {
-        // Names and passwords, with room for their spelling.
+        // The debug text contains the names and passwords, so its length is an upper bound.
         return vec![format!("{call:?}").len()];
     }
     let bytes = |part| match part {

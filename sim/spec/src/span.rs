@@ -27,7 +27,7 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// Its least key.
+    /// The lowest key of the span.
     pub fn start(self) -> &'a Blob {
         let (Span::One(start) | Span::From(start) | Span::Between(start, _)) = self;
         start

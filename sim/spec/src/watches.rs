@@ -24,7 +24,7 @@ pub fn responses(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
     responses
 }
 
-/// The revision up to which a watch has got all its events with these responses.
+/// The revision up to which a watch has received all its events, given its `responses`.
 pub fn position(watch: &Watch, responses: &[&Watched]) -> i64 {
     let start = match (watch.start_revision, responses.first()) {
         (0, Some(created)) => created.message.revision,
@@ -33,7 +33,8 @@ pub fn position(watch: &Watch, responses: &[&Watched]) -> i64 {
     responses.iter().filter_map(|it| delivered_up_to(&it.message)).fold(start, i64::max)
 }
 
-/// A watch and the others on its gRPC stream, with which it shares a flow-control window.
+/// The watch of an operation, and the other watches on its gRPC stream. They share one flow-control
+/// window.
 pub fn stream_of<'a>(
     history: &'a History,
     operation: &'a Operation,
@@ -50,25 +51,25 @@ pub fn stream_of<'a>(
 /// A watch of an application that its member has created.
 #[derive(Debug)]
 pub struct AppWatch<'a> {
-    /// Its operation.
+    /// The operation that opened the watch.
     pub operation: &'a Operation,
     /// What the application has asked for.
     pub request: &'a Watch,
-    /// Its responses, in order.
+    /// The responses that the watch received, in order.
     pub messages: Vec<&'a Watched>,
-    /// When the first of them arrived.
+    /// When the first response arrived.
     pub created: Time,
-    /// The first revision that it covers.
+    /// The first revision that the watch covers.
     pub first: i64,
 }
 
 impl AppWatch<'_> {
-    /// The keys that it covers.
+    /// The keys that the watch covers.
     pub fn span(&self) -> Span<'_> {
         Span::new(&self.request.key, &self.request.range_end)
     }
 
-    /// The revision up to which it has delivered everything.
+    /// The revision up to which the watch has received all events.
     pub fn position(&self) -> i64 {
         position(self.request, &self.messages)
     }
@@ -77,8 +78,8 @@ impl AppWatch<'_> {
         self.messages.iter().any(|it| it.message.compact_revision > 0)
     }
 
-    /// Whether its member or a fault may have ended it. Otherwise the application had no more use
-    /// for it.
+    /// Whether the member or a fault may have ended the watch. Otherwise the application closed it
+    /// on purpose.
     pub fn is_broken(&self, history: &History) -> bool {
         let (facts, Operation { invoked, completed, member, .. }) =
             (history.facts(), self.operation);

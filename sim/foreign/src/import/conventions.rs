@@ -34,7 +34,7 @@ pub enum Dissent {
 
 /// Finds the fewest conventions under which a history with a violation has none.
 pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent> {
-    /// A note is not worth a long search.
+    /// A convention that can only add a note gets a shorter search.
     const NOTE_STEPS_MAX: u64 = 500_000;
     let subset = |mask: usize| {
         let chosen = conventions.iter().enumerate().filter(|(nth, _)| mask & 1 << nth != 0);
@@ -93,7 +93,8 @@ impl Convention {
         text.to_owned()
     }
 
-    /// The history as this convention reads it; `None` if that can make no difference.
+    /// The history as this convention interprets it; `None` if the convention can make no
+    /// difference.
     fn apply(self, mut history: History) -> Option<History> {
         let History { operations, effects } = &mut history;
         match (self, effects) {

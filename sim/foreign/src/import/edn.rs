@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-/// A value.
+/// An EDN value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Edn {
     /// `nil`.
@@ -49,7 +49,7 @@ impl Edn {
         matches!(self, Edn::List(_) | Edn::Set(_) | Edn::Map(_))
     }
 
-    /// Whether this is what an unset field holds: nil, false, zero or something empty.
+    /// Whether this is the value of an unset field: nil, false, zero or something empty.
     pub fn is_default(&self) -> bool {
         match self {
             Edn::Nil | Edn::Bool(false) | Edn::Integer(0) => true,
@@ -92,7 +92,8 @@ impl From<&Value> for Edn {
     }
 }
 
-/// Equal values print alike, so their texts can stand for them: sets and maps are sorted.
+/// Equal values print identically, because sets and maps are sorted. So values can be compared by
+/// their texts.
 impl fmt::Display for Edn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -124,7 +125,7 @@ fn sorted(texts: impl Iterator<Item = String>, separator: &str) -> String {
 /// A syntax error with its 1-based line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdnError {
-    /// The line.
+    /// The 1-based line number.
     pub line: usize,
     /// What was expected and found.
     pub what: String,
@@ -221,7 +222,8 @@ impl<'a> Reader<'a> {
                 self.take();
                 match self.peek() {
                     Some('{') => self.items('}', depth).map(Edn::Set),
-                    // A regular expression; `##Inf` and its kin; a var.
+                    // A regular expression is read as a string. `##Inf` and `#'var` are read as
+                    // words.
                     Some('"') => self.string(),
                     Some('#' | '\'') => Ok(Edn::Word(format!("#{}", self.word()))),
                     _ => {

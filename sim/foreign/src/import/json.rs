@@ -8,9 +8,9 @@ use super::ImportError;
 
 /// One operation, event or watch of a file.
 pub(super) struct Record {
-    /// The line on which it begins, or on which its array does.
+    /// The line on which the record begins, or on which its enclosing array begins.
     pub line: usize,
-    /// Its 1-based position in the array.
+    /// The record's 1-based position in its array, if it is in one.
     nth: Option<usize>,
     pub value: Value,
 }

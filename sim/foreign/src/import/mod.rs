@@ -40,7 +40,7 @@ use detsim_judge::check::Checker;
 #[derive(Debug, Error)]
 #[error("{}{}: {what}", path.display(), line.map(|line| format!(":{line}")).unwrap_or_default())]
 pub struct ImportError {
-    /// Which file.
+    /// The file that cannot be read.
     pub path: PathBuf,
     /// The 1-based line number.
     pub line: Option<usize>,
@@ -72,7 +72,7 @@ pub struct Assumptions {
 }
 
 impl Assumptions {
-    /// The initial value, which is the format's `usual` one unless the user knows better.
+    /// The initial value that the user has given, or else the format's `usual` value.
     fn initial_or(&self, usual: &str) -> String {
         self.initial.as_deref().unwrap_or(usual).to_owned()
     }
@@ -87,7 +87,7 @@ pub struct Part {
     pub evidence: Evidence,
 }
 
-/// An imported history.
+/// An imported history, in the form that its checkers need.
 #[derive(Debug)]
 pub enum Evidence {
     /// Requests to etcd, with the revisions of their answers.
@@ -98,10 +98,10 @@ pub enum Evidence {
         internals: Option<Box<Internals>>,
         /// The checkers for which the history records enough.
         checkers: &'static [Checker],
-        /// Where each operation stands in the files; empty if they number the operations.
+        /// The location of each operation in the files. Empty if the files number their operations.
         locations: Vec<String>,
     },
-    /// The whole record of a run, which is judged as that run was.
+    /// The whole record of a run, which is checked with the settings of that run.
     Run(Box<RunRecord>),
     /// Operations on another database, with the values they returned.
     Values(objects::History),
@@ -246,7 +246,8 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     let (history, internals) = match serde_json::from_str(text).map_err(broken)? {
         Shape { history: Some(_), .. } => {
             let record = RunRecord::from_json(text).map_err(broken)?;
-            // Older records, and those of imported histories, say nothing of a script.
+            // Older records, and the records of imported histories, have no scenario settings. Only
+            // their histories are checked.
             if !record.policy.checkers.is_empty() || record.execution != Default::default() {
                 let evidence = Evidence::Run(Box::new(record));
                 return Ok(Imported::whole("detsim", evidence));

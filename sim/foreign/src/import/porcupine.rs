@@ -20,10 +20,10 @@ const FORMAT: &str = "Porcupine";
 /// 2^63 - 1 or somewhat less. In nanoseconds since 1970, this is the year 2116.
 const NEVER: i64 = 1 << 62;
 
-/// The only register of a history without keys.
+/// The name of the only register in a history without keys.
 const REGISTER: &str = "register";
 
-/// An operation of any model.
+/// The fields that Porcupine's operations have in every model.
 pub(super) struct Envelope<'a> {
     pub client: u32,
     pub input: &'a Value,
@@ -102,7 +102,8 @@ pub(super) fn import(
     Ok(Imported::of(FORMAT, parts))
 }
 
-/// The initial value: 0 if the history shows that number and no empty value.
+/// The initial value: 0 if the history reads that number and never an empty value, and otherwise
+/// the empty string.
 fn zero_value(requests: &[Request<'_>]) -> &'static str {
     let seen = || requests.iter().filter_map(Request::seen);
     let is_numeric = seen().any(|it| it == 0) && !seen().any(|it| text(it).is_empty());
@@ -216,7 +217,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Whether the call reports success, if it says.
+    /// Whether the call reports success. `None` if its output does not say.
     fn is_ok(&self) -> Option<bool> {
         let output = self.envelope.returned.map(|_| self.envelope.output)?;
         let bare = (self.kind != InputKind::Get).then_some(output);

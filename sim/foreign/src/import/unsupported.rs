@@ -22,7 +22,7 @@ impl<'a> Unsupported<'a> {
         entry.or_insert_with(|| (location.to_owned(), 0));
     }
 
-    /// Notes an unknown field that is set, unless the user vouches for it.
+    /// Notes an unknown field that is set, unless the user has said that it can be ignored.
     pub fn field(&mut self, name: &str, location: &str) {
         let predicate =
             |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
@@ -33,9 +33,10 @@ impl<'a> Unsupported<'a> {
         }
     }
 
-    /// The result of the import, if anything was noted.
+    /// An import without parts that lists what was not understood. `None` if everything was
+    /// understood.
     pub fn result(&self, format: &'static str) -> Option<Imported> {
-        /// Further kinds add nothing to the reason.
+        /// The most kinds of content to list.
         const SHOWN_MAX: usize = 10;
         let line = |(what, (location, repeats)): (&String, &(String, usize))| match repeats {
             0 => format!("{location}: {what}"),

@@ -14,9 +14,9 @@ use super::{End, Judgement, Operation, Violation};
 /// What an operation did with a list or a set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Growth {
-    /// A read of a key, with the elements returned; in order for a list.
+    /// A read of a key, with the elements that it returned. For a list, they are in order.
     Read(String, Vec<String>),
-    /// The addition of an element to a key; at the end for a list.
+    /// The addition of an element to a key. A list adds the element at its end.
     Add(String, String),
 }
 
@@ -147,7 +147,7 @@ fn with_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -
     has_effect
 }
 
-/// Finds an object's versions.
+/// Derives the versions of one list or set from its reads.
 struct Judge<'a> {
     key: &'a str,
     object: &'a Object<'a>,
@@ -215,7 +215,8 @@ impl Judge<'_> {
                 last.insert(read.operation);
             }
         }
-        // An operation that read the longest list and appended precedes the other unread appends.
+        // An operation that read the longest list and then appended must precede the other appends
+        // that were never read.
         let (next, rest): (Vec<usize>, Vec<usize>) =
             unread.into_iter().partition(|adder| last.contains(adder));
         let alone = next.into_iter().map(|maker| vec![maker]);
@@ -302,9 +303,9 @@ impl Judge<'_> {
         Violation { rule: Rule::IntermediateRead, operations: vec![maker, read.operation], text }
     }
 
-    /// The versions of a set. Every read must contain all smaller ones. An element added by several
-    /// operations appears between their first invocation and their first return; one of them
-    /// represents all.
+    /// The versions of a set. Every read must contain all smaller reads. If several operations add
+    /// the same element, it appears between their first invocation and their first return, and one
+    /// of them represents all.
     fn set(&self, intervals: &mut [(u64, u64)]) -> Result<Vec<Version>, Vec<Violation>> {
         let mut reads: Vec<&Read<'_>> = self.object.reads.iter().collect();
         reads.sort_by_key(|read| read.found.len());
@@ -348,7 +349,8 @@ impl Judge<'_> {
         Some(maker)
     }
 
-    /// Reports a read that lacks an element of a read that is no larger.
+    /// Reports a read that lacks an element of a smaller or equally large read, so that neither
+    /// contains the other.
     fn crossed(&self, read: &Read<'_>) -> Violation {
         let is_other = |other: &&Read<'_>| {
             other.found.len() <= read.found.len() && !without(&other.found, &read.found).is_empty()
@@ -412,7 +414,7 @@ fn without<'a>(elements: &[&'a str], others: &[&str]) -> Vec<&'a str> {
     elements.iter().copied().filter(|element| others.binary_search(element).is_err()).collect()
 }
 
-/// The first few elements.
+/// Lists the first few elements, and counts the rest.
 fn listed(elements: &[&str]) -> String {
     /// The most elements to print.
     const SHOWN_MAX: usize = 5;

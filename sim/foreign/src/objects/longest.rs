@@ -9,7 +9,8 @@ use detsim_record::LongestOrder;
 
 use super::{Access, CellAccess, Effects, Growth, History, Shape, states};
 
-/// Translating a set costs the square of its size for each read. This much takes under a second.
+/// The highest cost of a set that is translated, which takes under a second. Each read costs the
+/// square of the set's size.
 const SET_COST_MAX: usize = 500_000_000;
 
 /// The longest legal order, as indexes into the history. `None` if all operations have a place, or
@@ -32,9 +33,10 @@ fn access(key: &str, access: Access) -> CellAccess {
     CellAccess { key: key.to_owned(), access, version: None }
 }
 
-/// A transaction on lists: its reads without its own appends, then one append for each list.
+/// Translates a transaction on lists to accesses of strings: first its reads without its own
+/// appends, then one append for each list.
 fn as_texts(growths: &[Growth]) -> Vec<CellAccess> {
-    /// Not a text that appends can make, since each ends with a NUL.
+    /// Appends cannot produce this text, because each appended element ends with a NUL.
     const IMPOSSIBLE: &str = "?";
     let mut own: BTreeMap<&str, String> = BTreeMap::new();
     let mut accesses = Vec::new();
@@ -55,7 +57,8 @@ fn as_texts(growths: &[Growth]) -> Vec<CellAccess> {
     accesses
 }
 
-/// Operations on sets: a read is a read of the register of every element that the set ever has.
+/// Translates operations on sets to one register for each element. A read of a set reads the
+/// registers of all elements that the set ever has.
 fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
     let mut sets: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
     let mut reads = 0_usize;

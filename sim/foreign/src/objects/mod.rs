@@ -29,7 +29,8 @@ pub use growing::{Growth, Shape};
 pub use longest::longest_order;
 pub use states::{Access, CellAccess};
 
-/// The default search budget: decides all but the most ambiguous histories in a few seconds.
+/// The default limit on search steps. It decides all but the most ambiguous histories in a few
+/// seconds.
 pub const STEPS_MAX: u64 = 20_000_000;
 
 /// How an operation ended.
@@ -58,7 +59,7 @@ pub struct Operation {
     pub returned: u64,
     /// Invocation and return time in nanoseconds, for display.
     pub times: (u64, u64),
-    /// The outcome.
+    /// How the operation ended.
     pub end: End,
 }
 
@@ -86,7 +87,7 @@ pub enum Effects {
 /// Operations on objects that are checked together.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// The operations.
+    /// The operations, in the same order as their accesses in `effects`.
     pub operations: Vec<Operation>,
     /// The accesses of each operation.
     pub effects: Effects,
@@ -114,7 +115,7 @@ pub enum Judgement {
     Undecided,
 }
 
-/// Checks a history, with a search budget of `steps`.
+/// Checks a history. The search takes at most `steps` steps.
 pub fn judge(history: &History, steps: u64) -> Judgement {
     match &history.effects {
         Effects::States(initial, touches) => {

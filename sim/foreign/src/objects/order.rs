@@ -29,7 +29,7 @@ pub(super) struct Order {
     objects: u32,
 }
 
-/// The operations of one version.
+/// The writers and readers of one version of an object.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Version {
     /// The operations that wrote the version; none for the initial one.

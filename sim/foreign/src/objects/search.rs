@@ -26,7 +26,7 @@ pub(super) enum Found {
     Order,
     /// No linearization exists. The obstacle stopped the longest attempt.
     Nothing(Obstacle),
-    /// The step budget ran out.
+    /// The search ran out of steps.
     OutOfSteps,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Obstacle {
     pub placed: usize,
     /// The required operation that could not be placed.
     pub item: usize,
-    /// The history index of the write that it would have seen.
+    /// The history index of the write that the blocked operation would have seen.
     pub after: Option<usize>,
 }
 
@@ -62,14 +62,15 @@ pub(super) struct Attempt {
     /// History indexes of the operations placed.
     pub order: Vec<usize>,
     pub obstacle: Obstacle,
-    /// No order is longer.
+    /// Whether the search has proven that no order is longer.
     pub is_proven: bool,
 }
 
-/// The longest order of a history that has no complete one; `None` if it has.
+/// The longest partial order of a history; `None` if the history has a complete order.
 ///
-/// The search for a complete order gives up where a value is lost that a later read needs, though
-/// the operations up to that read may well have an order. This one goes on, which costs more steps.
+/// The search for a complete order backtracks as soon as it overwrites a value that a later read
+/// needs, although the operations before that read may well have an order. This search continues,
+/// which costs more steps.
 pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
     let steps = 200_000 + 20 * machine.required.len() as u64;
     let mut attempt = |goal| {
@@ -89,7 +90,7 @@ pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
     pruned.or(Some(longest))
 }
 
-/// Which order a search is for.
+/// Whether a search looks for a complete order, or for the longest partial order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Complete,
@@ -106,7 +107,7 @@ enum Next {
 struct Choice {
     /// The length of the path to this state.
     placed: usize,
-    /// Where its continuations begin in `untried`.
+    /// The index in `untried` at which this state's continuations begin.
     first: usize,
     /// If set, the only continuation: a sequence that ends with an operation of unknown outcome.
     detour: Option<Vec<Candidate>>,
@@ -125,7 +126,7 @@ struct Search<'a> {
     obstacle: Option<Obstacle>,
     /// The path to the obstacle.
     longest: Vec<Candidate>,
-    /// How much of `longest` the current path begins with.
+    /// The length of the common prefix of `longest` and the current path.
     shared: usize,
     /// Required operations that real time allows next.
     callable: Vec<u32>,
@@ -241,7 +242,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether this state was not reached before, or not with so few optional operations.
+    /// Whether this state has not been reached before, or only by using more optional operations.
     fn is_new(&mut self) -> bool {
         let at = &self.at;
         if !at.counts_optional() {
@@ -355,7 +356,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether the multiset `few` is contained in `count`. Both are sorted.
+/// Whether the multiset `few` is contained in `total`. Both are sorted.
 fn is_within(few: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
     let mut total = total.iter();
     few.iter().all(|(alike, count)| {

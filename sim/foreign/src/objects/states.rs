@@ -126,7 +126,7 @@ pub(super) fn judge(
     }
 }
 
-/// The longest legal order; `None` if it is complete.
+/// The longest legal partial order; `None` if all operations can be ordered.
 pub(super) fn longest_order(
     operations: &[Operation],
     touches: &[Vec<CellAccess>],
@@ -268,7 +268,7 @@ impl<'a> Draft<'a> {
         let is_read = matches!(touch.access, Access::Read(_) | Access::FailedCas(_));
         let met = match (touch.version, is_read) {
             (Some(version), true) => Precondition::Is(Content::Version(version)),
-            // No write makes version 0.
+            // No write produces version 0, so such a write gets a precondition that never holds.
             (Some(version), false) => {
                 Precondition::Is(Content::Version(version.checked_sub(1).unwrap_or(u64::MAX)))
             }

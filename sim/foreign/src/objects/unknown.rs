@@ -96,9 +96,10 @@ impl Unknown {
         self.has_unequal || at.machine.values.reach(value).any(is_sought)
     }
 
-    /// The helpers on plain registers: writes of a value that a callable operation needs, and
-    /// operations that lead to it through a chain of swaps. For each value a swap is preferred to a
-    /// write, since the unused write can stand in for a swap later.
+    /// Selects the helpers if all operations are plain register accesses. These are the writes of a
+    /// value that a callable operation needs, and the operations that lead to that value through a
+    /// chain of swaps. For each value a swap is preferred to a write, because the unused write can
+    /// replace a swap later.
     fn plain_helpers(&self, at: &Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
         let wanting = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
         let mut expected: Vec<Step<Value>> = wanting.filter(|step| !at.meets(step)).collect();

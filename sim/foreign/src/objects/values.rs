@@ -17,7 +17,7 @@ pub(super) const UNOBSERVED: Value = Value(0);
 pub(super) enum Content {
     /// How often a register was written.
     Version(u64),
-    /// A value, or a text.
+    /// The value of a register, or the content of a string.
     Text(String),
 }
 

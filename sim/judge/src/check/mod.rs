@@ -1,13 +1,14 @@
-//! Checkers read a run's history, and its internals if recorded. They report violated guarantees,
-//! what they checked, and what they did not.
+//! Checkers read a run's history, and its internals if they were recorded. Internals are the
+//! members' raft states, logs and resource usage. A checker reports violated guarantees, what it
+//! checked, and what it did not check.
 //!
-//! A black-box checker's verdict depends only on the history. It may use the raft log as a witness,
-//! but only after verifying it in full. White-box checkers say so in their reports. No checker
-//! depends on the server's code or the workload's intent: they import the record types and the
-//! model.
+//! A black-box checker's verdict depends only on the history. It may use the raft log to order
+//! operations, but only after verifying that order in full. White-box checkers say so in their
+//! reports. No checker depends on the server's code or the workload's intent: checkers import only
+//! the record types and the model.
 //!
 //! An obligation is one thing that must hold, such as one request's deadline. A checker takes
-//! deadlines from `bounds`, and asks `health` whether an exemption waives the obligation. Its
+//! deadlines from `Bounds`, and asks `Health` whether an exemption waives the obligation. Its
 //! report counts the obligations that it checked and those that it waived.
 
 mod health;
@@ -62,7 +63,7 @@ pub fn all(
     reports
 }
 
-/// Like [`all`], with every finding.
+/// Like [`all`], but the reports keep every finding.
 pub(crate) fn unabridged(
     history: &History,
     internals: Option<&Internals>,
@@ -87,7 +88,8 @@ pub(crate) fn unabridged(
             parts.reduce(merge).or_else(|| across_stores(checker, &run, &stores, &subjects));
         reports.extend(report.map(|report| (checker, report)));
     }
-    // The log of a forced cluster is checked up to where it was cut.
+    // After `--force-new-cluster`, the raft log can still be checked up to the point where it was
+    // truncated.
     if let Some(Forced { since, .. }) = forced {
         for store in &stores::split(&run.before(since), None) {
             let pass = OnceCell::new();
@@ -115,7 +117,8 @@ pub(crate) fn unabridged(
     reports.into_values().collect()
 }
 
-/// The report of a checker that is not about one store, if the run has anything for it.
+/// The report of a checker that looks at all stores together. `None` for any other checker, or if
+/// the run has nothing for the checker to check.
 fn across_stores(
     checker: Checker,
     run: &View<'_>,
@@ -126,7 +129,7 @@ fn across_stores(
     let internals = run.internals.as_deref();
     let timelines = || Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
     let has_pages = || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
-    // What a forced cluster's members say about their roles does not fit one log.
+    // After `--force-new-cluster`, the recorded roles of the members do not belong to one log.
     let is_forced = stores[0].calls.internals.is_none();
     match checker {
         Checker::Restores => Some(restores::check(history, internals, (stores, &timelines()))),
@@ -147,7 +150,7 @@ fn across_stores(
 }
 
 fn merge(mut first: CheckReport, mut next: CheckReport) -> CheckReport {
-    // What a world cannot check is the same for each store.
+    // What a world cannot check is the same for each store, so it is listed only once.
     next.not_checked.retain(|line| !first.not_checked.contains(line));
     first.append(next);
     first
@@ -159,14 +162,15 @@ fn unknown(checker: Checker, cause: Unknown, what: &str) -> CheckReport {
     report.finish()
 }
 
-/// One store, with what its checkers share.
+/// One store, with the intermediate results that its checkers share.
 struct Subject<'a> {
     store: &'a Store<'a>,
     selection: &'a Selection,
     health: Health<'a>,
-    /// The health as the store's effects show it, if those are partial.
+    /// The health computed from `Store::effects`, if those lack some of the store's responses.
     partial_health: Option<Health<'a>>,
-    /// The pass over its answers about keys. It costs more than all other checks.
+    /// The result of the linearizability check. It is computed once, because it costs more than all
+    /// other checks together.
     pass: &'a OnceCell<linearizability::Outcome>,
     progress: OnceCell<Option<Progress<'a>>>,
     floors: OnceCell<Floors<'a>>,
@@ -198,7 +202,7 @@ impl<'a> Subject<'a> {
             .get_or_init(|| linearizability::check(history, internals.as_deref(), SEARCH_STEPS))
     }
 
-    /// The order of all its effects, if that is known.
+    /// The order of all the store's effects, if it is known for the whole run.
     fn complete_timeline(&self) -> Option<&Timeline> {
         let is_complete = self.store.effects().history.ended == self.store.calls.history.ended;
         let is_known =
@@ -206,7 +210,7 @@ impl<'a> Subject<'a> {
         is_known.then(|| self.pass().timeline.as_ref())?
     }
 
-    /// The log, unless there is none or answers about keys contradict it.
+    /// The verified raft log. `None` if there is no log, or if responses about keys contradict it.
     fn progress(&self) -> Option<&Progress<'a>> {
         let View { history, internals } = self.store.effects();
         let verified = || {
@@ -221,7 +225,7 @@ impl<'a> Subject<'a> {
         self.progress.get_or_init(verified).as_ref()
     }
 
-    /// A checker's report. `None` if that checker is about all stores of a run.
+    /// Runs a checker on this store. `None` if that checker looks at all stores together.
     fn report(&self, checker: Checker) -> Option<CheckReport> {
         let mut report = match (&self.store.calls.history.external, &self.store.unknown) {
             _ if is_across_stores(checker) => return None,
@@ -270,7 +274,8 @@ impl<'a> Subject<'a> {
             Checker::Linearizability => self.pass().report.clone(),
             Checker::Log => {
                 let report = log::check(self.progress(), self.pass().without_log.as_deref());
-                // The pass compares the answers about keys with the log, so they belong here too.
+                // The linearizability check compares the responses about keys with the log. If it
+                // is not selected itself, `log` reports its findings.
                 match self.selection.holds(Checker::Linearizability) {
                     true => report,
                     false => merge(report, self.pass().report.clone()),

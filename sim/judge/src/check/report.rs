@@ -15,7 +15,8 @@ use super::Checker;
 pub(super) struct Report {
     checker: Checker,
     report: CheckReport,
-    /// By rule, the obligations that were checked (`None`) and exempted.
+    /// The number of obligations, by rule and by waiver. `None` stands for obligations that were
+    /// checked.
     obligations: BTreeMap<(Rule, Option<Waiver>), u64>,
 }
 
@@ -28,7 +29,8 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// These operations, on their members, at the end of the last one.
+    /// Evidence that cites these operations and their members, at the time when the last operation
+    /// ended.
     pub fn of(operations: &[&Operation]) -> Evidence {
         let mut members = Vec::new();
         for operation in operations {
@@ -65,7 +67,7 @@ pub(super) struct Violation {
 }
 
 impl Violation {
-    /// The violation that one wrong answer is.
+    /// The violation for an operation whose response is `wrong`.
     pub fn of(operation: &Operation, wrong: Disagreement) -> Violation {
         let explanation = format!("{operation}: {}", wrong.text);
         Violation { rule: wrong.rule, evidence: Evidence::of(&[operation]), explanation }
@@ -83,8 +85,7 @@ impl Report {
         self.find(violation.rule, violation.evidence, violation.explanation);
     }
 
-    /// Records answers that are neither known to be right nor to be wrong. The run is then
-    /// undecided.
+    /// Records responses that can be shown neither right nor wrong. The run is then undecided.
     pub fn unknown(&mut self, cause: Unknown, what: impl Into<String>) {
         let what = what.into();
         self.report.undecided = true;
@@ -111,7 +112,8 @@ impl Report {
         self.report.findings.push(finding);
     }
 
-    /// Records a finding about one operation. `fact` continues a sentence that begins with it.
+    /// Records a finding about one operation. `fact` continues a sentence that begins with the
+    /// operation.
     pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
         let explanation = format!("{operation} {fact}");
         self.find(rule, Evidence::of(&[operation]), explanation);
@@ -131,13 +133,13 @@ impl Report {
         self.find(rule, Evidence::internal(vec![member], at), text);
     }
 
-    /// Says which assertion of an application the last finding is about.
+    /// Names the assertion of an application that the last finding is about.
     pub fn name_assertion(&mut self, message: &str) {
         let last = self.report.findings.last_mut().expect("the finding comes first");
         last.detail = Some(message.to_owned());
     }
 
-    /// Counts obligations that each of the rules checked.
+    /// Adds `count` checked obligations to each of the rules.
     pub fn count(&mut self, rules: &[Rule], count: usize) {
         for &rule in rules.iter().filter(|_| count > 0) {
             *self.obligations.entry((rule, None)).or_default() += count as u64;
@@ -155,19 +157,19 @@ impl Report {
         exemption.is_none()
     }
 
-    /// Counts obligations that each of the rules checked, and says what they are: `12 leases`.
+    /// Adds `count` checked obligations to each of the rules, and notes what they are: `12 leases`.
     pub fn checked(&mut self, rules: &[Rule], count: usize, what: &str) {
         self.count(rules, count);
         self.note(count, what);
     }
 
-    /// Says what the obligations are that a rule has checked so far.
+    /// Notes how many obligations a rule has checked so far, and `what` they are.
     pub fn summarize(&mut self, rule: Rule, what: &str) {
         self.note(self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize), what);
     }
 
-    /// Records a figure of what was checked. A count of zero is omitted. The words stay in the
-    /// plural, in which `expect checked` looks for them.
+    /// Adds a line to the list of what was checked, unless `count` is zero. `what` stays in the
+    /// plural even for one item, because `expect checked` searches for these words.
     pub fn note(&mut self, count: usize, what: &str) {
         match count {
             0 => {}
@@ -184,18 +186,19 @@ impl Report {
             .any(|finding| finding.is(rule) && finding.operations.contains(&operation.id))
     }
 
-    /// Whether its checker has a rule.
+    /// Whether the rule belongs to this report's checker.
     pub fn has_rule(&self, rule: Rule) -> bool {
         rule.entry().checkers.contains(&self.checker.name())
     }
 
-    /// Records a rule that cannot be checked here, and why. If that leaves an answer to no checker,
-    /// it is [`Report::unknown`] instead.
+    /// Records a rule that cannot be checked in this run, and why. If no other checker covers the
+    /// affected responses, call [`Report::unknown`] instead.
     pub fn not_checked(&mut self, what: impl Into<String>) {
         self.report.not_checked.push(what.into());
     }
 
-    /// Returns the report.
+    /// Adds the counts of obligations to the report and returns it. Panics if a counted rule does
+    /// not belong to the checker, or an exemption does not belong to its rule.
     pub fn finish(mut self) -> CheckReport {
         for (&(rule, exemption), &count) in &self.obligations {
             assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);

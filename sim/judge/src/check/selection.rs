@@ -1,11 +1,12 @@
-//! Selects checkers by their names in scenarios and command lines, and sets their search budget.
+//! Selects the checkers to run and the exemptions to grant, and says what each checker needs.
 
 use detsim_record::{Checker, Exemption};
 
-/// The default search budget: decides all but the most ambiguous histories in a few seconds.
+/// The most steps of the linearizability search. This decides all but the most ambiguous histories
+/// in a few seconds.
 pub(super) const SEARCH_STEPS: u64 = 20_000_000;
 
-/// Whether it holds for a cluster whose processes, users and faults are unknown.
+/// Whether the checker works on an external cluster, whose processes, users and faults are unknown.
 pub(super) fn needs_only_keys(checker: Checker) -> bool {
     matches!(checker, Checker::Linearizability | Checker::Watch | Checker::Reads)
 }
@@ -28,17 +29,17 @@ pub(super) fn needs_all_writes(checker: Checker) -> bool {
     )
 }
 
-/// Whether it checks a whole run, and not each of its stores.
+/// Whether the checker looks at a whole run, and not at each of its stores separately.
 pub(super) fn is_across_stores(checker: Checker) -> bool {
     matches!(checker, Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App)
 }
 
-/// Whether it has rules that only the raft log shows.
+/// Whether the checker has rules that need the raft log.
 pub(super) fn reads_log(checker: Checker) -> bool {
     matches!(checker, Checker::Linearizability | Checker::Log | Checker::Raft | Checker::Membership)
 }
 
-/// The checkers to run, how long they may search, and the exemptions that they do not grant.
+/// The checkers to run, and the exemptions that they do not grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     checkers: Vec<Checker>,
@@ -47,17 +48,17 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Every checker.
+    /// Selects every checker.
     pub fn all() -> Selection {
         Selection::of(Checker::ALL)
     }
 
-    /// The given checkers.
+    /// Selects the given checkers.
     pub fn of(checkers: &[Checker]) -> Selection {
         Selection { checkers: checkers.to_vec(), withheld: Vec::new() }
     }
 
-    /// Checks what these exemptions would waive, which shows whether a run needs them.
+    /// Turns these exemptions off, which shows whether a run needs them.
     #[must_use]
     pub fn without(self, withheld: Vec<Exemption>) -> Selection {
         Selection { withheld, ..self }

@@ -1,8 +1,9 @@
-//! Recognizes the known etcd defects that make a member skip, repeat or lose a write.
+//! Recognizes the known bugs of etcd that make a member skip, repeat or lose a write.
 //!
-//! After such a defect the member's revisions are wrong, so a finding may concern any later write.
-//! To match, the run must fit the defect in the writes affected, the member that falls behind, and
-//! the number of revisions. None of these defects explains damage to a key last written earlier.
+//! After such a bug the member's revisions are wrong, so a finding may concern any later write. A
+//! finding gets the bug's label only if the run matches the bug in the affected writes, the member
+//! that falls behind, and the number of revisions. None of these bugs explains damage to a key that
+//! was last written earlier.
 
 use std::cell::OnceCell;
 
@@ -15,22 +16,23 @@ use super::evidence::{Case, IN_PROGRESS, is_in_progress};
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::writes::Writes;
 
-/// A linearizable request that was served from an older revision than one that preceded it.
+/// A linearizable request that was served at an older revision than a request that had already
+/// completed.
 struct Regression {
     /// The member that served the earlier request.
     ahead: MemberIndex,
     /// The member that served the later request, and when.
     behind: MemberIndex,
     at: Time,
-    /// By how many revisions.
+    /// The number of revisions by which the later request is behind.
     by: usize,
 }
 
-/// What a whole history has shown. Each part is computed when a finding first needs it,
-/// and then shared by all findings of the run.
+/// Results about the whole history. Each is computed when a finding first needs it, and then shared
+/// by all findings of the run.
 #[derive(Default)]
 pub(crate) struct Data {
-    /// In the order of invocation.
+    /// The regressions, in the order of invocation.
     regressions: OnceCell<Vec<Regression>>,
     /// The findings about keys that remain if `keys_only` ranges need not have leases.
     pub(super) despite_leases: OnceCell<Vec<Finding>>,
@@ -85,8 +87,8 @@ impl<'a> Case<'a> {
         write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
     }
 
-    /// Whether the finding cites a read that lacks a put from before a time, though none of the
-    /// `writes` is about that key.
+    /// Whether the finding cites a read that lacks a put from before the time `before`, to a key
+    /// that none of the `writes` touches.
     fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
         let all = Writes::of(&self.run.history, |_| true);
         self.cited().flat_map(|read| all.missed_by(read)).any(|(missed, put)| {
@@ -95,9 +97,9 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Whether the finding can come from what happened to one of the `writes` at a time. The first
-    /// regression after that must fit the defect. If clients saw none, the finding must be about a
-    /// key of those writes.
+    /// Whether the finding can result from a bug that affected one of the `writes` at the time
+    /// `at`. The first regression after that time must satisfy `fits`. If clients saw no
+    /// regression, the finding must be about a key of those writes.
     fn follows_from(
         &self,
         writes: &[&Operation],
@@ -112,7 +114,7 @@ impl<'a> Case<'a> {
             && !self.lacks_older_data(first.invoked, writes)
     }
 
-    /// Each crash skips at most one entry of the log.
+    /// Whether a member may have skipped an entry in a crash. Each crash skips at most one entry.
     pub fn skipped_an_entry_in_a_crash(&self) -> bool {
         self.crashes().filter(|(_, at)| *at <= self.finding.at).any(|(member, at)| {
             let writes = self.writes_at(at);
@@ -143,7 +145,8 @@ impl<'a> Case<'a> {
         peers.count() <= removals.count()
     }
 
-    /// The member applies again what was pending when the defragmentation began, and so is ahead.
+    /// Whether a member that crashed during a defragmentation may have applied the pending entries
+    /// twice. Its revision is then ahead of its peers'.
     pub fn repeated_entries_after_a_defragmentation(&self) -> bool {
         self.crashes().any(|(member, at)| {
             let own = self.earlier().filter(|it| it.member == member);
@@ -156,7 +159,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The member's revision falls, and its keys stay as they were.
+    /// Whether a member's revision fell after it crashed while compacting a deletion, and its keys
+    /// stayed intact.
     pub fn forgot_the_revision_of_a_compacted_deletion(&self) -> bool {
         self.crashes_after_compacting_a_deletion().any(|(member, at)| {
             self.regression_after(at).is_some_and(|it| it.behind == member)
@@ -164,9 +168,10 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// A transaction that writes was refused over a range's revision. A member checks that
-    /// range only while its client waits. So the peers have applied the transaction, and its own
-    /// member does so when it replays its log. They are then ahead in their revisions.
+    /// Whether a writing transaction was refused because of the revision of a range in it, and
+    /// other members applied it anyway. A member checks that range only while its own client waits.
+    /// So the peers apply the transaction, and so does the member itself when it replays its log.
+    /// Their revisions are then ahead.
     pub fn refused_transaction_was_applied(&self) -> bool {
         use Refusal::{Compacted, FutureRevision};
         let history = &self.run.history;
@@ -178,7 +183,8 @@ impl<'a> Case<'a> {
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
             let fits = |regression: &Regression| {
-                // Whether a later request changes a key may depend on the refused one.
+                // Whether a later request changes a key may depend on the refused transaction, so
+                // each such request may add a revision.
                 let since = history
                     .operations
                     .iter()

@@ -1,4 +1,4 @@
-//! Decides whether a finding has the evidence of a known etcd defect. Each predicate looks only at
+//! Decides whether a finding has the evidence of a known bug of etcd. Each predicate looks only at
 //! the finding's own members, operations, watch or lease, so an unrelated fault cannot match.
 
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::check::support::lock_queue::won_with_a_newer_key;
 use crate::check::support::replay::compactions;
 use crate::check::voters;
 
-/// How long after its answer a member may still be applying or saving a request. etcd commits its
-/// database ten times as often.
+/// How long after its response a member may still be applying or saving a request. etcd commits its
+/// database every 100 ms.
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// The keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;
 
-/// A finding that is compared with a defect.
+/// A finding that is being compared with one known bug.
 pub(super) struct Case<'a> {
     pub run: &'a RunRecord,
     pub finding: &'a Finding,
@@ -58,19 +58,20 @@ impl<'a> Case<'a> {
         self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.run.internals.raft))
     }
 
-    /// Whether a member ran a release with the defect just before a time.
+    /// Whether a member ran a release with the bug just before the time `at`.
     pub fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
         let process = self.run.history.process_at(member, at.before(Duration::from_nanos(1)));
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
-    /// Whether faults took away data that raft relies on, which explains any loss by itself.
+    /// Whether faults destroyed the data of a quorum, which explains any loss without a bug.
     pub fn is_data_destroyed(&self, since: Time) -> bool {
         self.run.history.has_lost_quorum_data(since, Time::NEVER)
     }
 
-    /// Whether wrong data has another explanation: that, a second cluster, or a change to the disk
-    /// of one of the finding's members between a time and the finding.
+    /// Whether wrong data has an explanation other than a bug: the loss of a quorum's data, a
+    /// second cluster, or a change to the disk of one of the finding's members between `since` and
+    /// the finding.
     pub fn has_other_cause(&self, since: Time) -> bool {
         let history = &self.run.history;
         let is_own = |member| self.finding.members.contains(member);
@@ -89,8 +90,9 @@ impl<'a> Case<'a> {
         is_replaced || is_damaged || is_split || self.is_data_destroyed(since)
     }
 
-    /// When the finding's members ended other than by an orderly stop, and kept their disks. A
-    /// finding of the log has the time of the write that is lost, which is before the crash.
+    /// The crashes of the finding's members after which they kept their disks. A crash shortly
+    /// after the finding counts too, because a finding about the log has the time of the lost
+    /// write.
     pub fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
         self.facts().processes.downtimes.iter().filter_map(|downtime| {
             let Downtime { host: member, from: at, .. } = *downtime;
@@ -110,7 +112,7 @@ impl<'a> Case<'a> {
             .filter(|(at, _)| *at <= self.finding.at)
     }
 
-    /// The same, without those at a revision that is known to have deleted nothing.
+    /// The compactions, except those at a revision that is known to be a put.
     fn compacted_deletions(&self) -> impl Iterator<Item = (Time, i64)> {
         self.compactions().filter(|(_, revision)| {
             let mut replies = self.earlier().filter_map(Operation::reply);
@@ -126,7 +128,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// A run that does not reproduce this defect works around it.
+    /// Whether a member lost power after installing a snapshot. Only a run that reproduces this bug
+    /// can match, because other runs work around it.
     pub fn lost_power_after_a_snapshot(&self) -> bool {
         let installs = &self.run.internals.installs;
         self.run.policy.reproduces(self.defect.name)
@@ -136,8 +139,9 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// Whether, before the finding, a leader that lacked a committed entry was elected by a member
-    /// that had that entry, and that had restarted with a longer, overwritten tail in its WAL.
+    /// Whether a leader that lacked a committed entry was elected before the finding, with the vote
+    /// of a member that had the entry. That voter must have restarted with a longer, overwritten
+    /// tail in its WAL.
     pub fn revived_entries_decided_an_election(&self) -> bool {
         let syncs = &self.run.internals.syncs;
         self.leaderships().iter().filter(|leader| leader.from <= self.finding.at).any(|leader| {
@@ -179,8 +183,8 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// Whether a leader was held up by a fault until it was replaced, at some time between `since`
-    /// and the finding.
+    /// Whether a fault delayed a leader until it was replaced, at some time between `since` and the
+    /// finding.
     fn was_leader_replaced(&self, since: Time) -> bool {
         use FaultKind::{Disk, Hang, Pause, Stall};
         let mut faults = self.facts().faults.lasting.iter().filter(|lasting| {
@@ -195,8 +199,9 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// Whether another leader was elected during a fault while a member still took itself for one.
-    /// Where roles are not recorded, the term in other members' replies must have risen meanwhile.
+    /// Whether another leader was elected during a fault, while `member` still believed that it was
+    /// the leader. Where roles are not recorded, the term in other members' replies must have risen
+    /// during the fault.
     pub fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let until = fault.felt_until.min(self.finding.at);
         if self.run.internals.raft.is_empty() {
@@ -236,7 +241,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The last voter knows that the removal is committed, and so is everything before it.
+    /// Whether the read includes everything from before the removal of member `id`. The last voter
+    /// knows that the removal is committed, so the bug cannot hide earlier writes.
     fn lacks_only_what_followed_a_removal(&self, read: &Operation, id: u64) -> bool {
         let removals =
             self.earlier().filter(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
@@ -294,7 +300,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Whether the finding's member has crashed as the defect does, or hangs in the same place.
+    /// Whether the finding's member has crashed with the bug's message and stack, or hangs in the
+    /// same place.
     pub fn has_trace(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
         let mut exits = self.run.history.own_exits().filter(|it| members.contains(&it.member));
@@ -304,8 +311,9 @@ impl<'a> Case<'a> {
                 || hangs.any(|it| self.defect.has_trace("", &it.stacks)))
     }
 
-    /// Whether a leader exited at etcd's assertion about a snapshot, with the higher index in its
-    /// database. A lower one, or one in a follower, would mean that entries are missing.
+    /// Whether a leader exited at etcd's assertion about a snapshot, and its database had the
+    /// higher index. A lower index, or the same exit in a follower, would mean that entries are
+    /// missing.
     pub fn database_was_ahead_of_its_snapshot(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
         let mut exits = self.run.history.own_exits().filter(|it| it.at == *at);
@@ -319,7 +327,7 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// The watch that the finding is about, if its member has the defect.
+    /// The watch that the finding is about, if its member has the bug.
     pub fn watch(&self) -> Option<(&'a Operation, &'a Watch)> {
         let watches = self.cited().filter_map(|it| match &it.call {
             Call::Watch(watch) => Some((it, watch)),
@@ -328,19 +336,19 @@ impl<'a> Case<'a> {
         watches.last().filter(|(it, _)| self.is_affected(it.member, self.finding.at))
     }
 
-    /// What that watch had received by the time of the finding.
+    /// The responses that the finding's watch had received by the time of the finding.
     fn received(&self) -> impl Iterator<Item = &'a Watched> {
         let op = self.watch().map(|(operation, _)| operation.id);
         let all = self.run.history.watched.iter().take_while(|it| it.at <= self.finding.at);
         all.filter(move |it| Some(it.op) == op)
     }
 
-    /// Whether a message that the finding is about passes a test.
+    /// Whether a response that arrived at the time of the finding satisfies `test`.
     fn has_message(&self, test: impl Fn(&Watched) -> bool) -> bool {
         self.received().filter(|it| it.at == self.finding.at).any(test)
     }
 
-    /// Whether the watch, or another that has shared its stream, passes a test.
+    /// Whether the finding's watch, or another watch on the same stream, satisfies `test`.
     fn stream_has(&self, test: fn(&Watch) -> bool) -> bool {
         let Some((operation, watch)) = self.watch() else { return false };
         let shares = |other: &Watch| watch.stream != 0 && other.stream == watch.stream;
@@ -349,14 +357,16 @@ impl<'a> Case<'a> {
             || beside.any(|it| matches!(&it.call, Call::Watch(it) if shares(it) && test(it)))
     }
 
-    /// An application's requests for progress are not recorded.
+    /// Whether a watch on the same stream requests progress. An application's watch counts, because
+    /// its progress requests are not recorded.
     pub fn stream_requests_progress(&self) -> bool {
         let is_of_app = |(it, _): (&Operation, _)| self.run.history.app_of(it.client).is_some();
         self.stream_has(|watch| watch.request_progress_ms > 0)
             || self.watch().is_some_and(is_of_app)
     }
 
-    /// Whether a fault was active on the watch's member, or on a link of it, since a time.
+    /// Whether a fault was active on the watch's member, or on one of its links, between `since`
+    /// and the finding.
     fn was_watch_disturbed(&self, since: Time) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         let end = Some(operation.member);
@@ -369,9 +379,9 @@ impl<'a> Case<'a> {
         )
     }
 
-    /// Whether the watch's member installed a snapshot while it was open. A member logs that
-    /// after its watchers may have noticed. Where installs are not recorded, a fault
-    /// must have let it fall behind.
+    /// Whether the watch's member installed a snapshot while the watch was open. A member may log
+    /// the snapshot only after its watchers have noticed. Where snapshots are not recorded, a fault
+    /// must have let the member fall behind.
     pub fn watch_saw_a_snapshot(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         if !self.run.internals.is_inferred {
@@ -387,8 +397,8 @@ impl<'a> Case<'a> {
         self.received().flat_map(|it| it.message.events.iter().map(|event| event.kv.mod_revision))
     }
 
-    /// Whether a watch got nothing but further notices of a compaction after its first, and its
-    /// member had more watches than it lets catch up at once.
+    /// Whether a watch that was cancelled as compacted then got only further cancellations, and its
+    /// member had more watches than it syncs at once.
     pub fn compaction_was_told_again(&self) -> bool {
         let Some((own, _)) = self.watch() else { return false };
         let beside =
@@ -407,8 +417,8 @@ impl<'a> Case<'a> {
         events.any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
     }
 
-    /// The watch began in the future, and was sent progress from before its start or, after a
-    /// snapshot, such an event.
+    /// Whether a watch from a future revision got a progress notification from before its start, or
+    /// got such an event after a snapshot.
     pub fn future_watch_began_early(&self) -> bool {
         let Some((_, &Watch { start_revision: start, .. })) = self.watch() else { return false };
         let has_event = |response: &Watched| {
@@ -434,7 +444,8 @@ impl<'a> Case<'a> {
             && self.compactions().any(|(at, revision)| at >= operation.invoked && revision > start)
     }
 
-    /// The watch was due to go on at a compacted deletion, and was sent no deletion there.
+    /// Whether the watch's next revision was a deletion that had been compacted, and the watch
+    /// never received that deletion.
     pub fn watch_missed_a_compacted_deletion(&self) -> bool {
         let Some(start) = self.start() else { return false };
         self.compacted_deletions().any(|(_, revision)| {
@@ -444,8 +455,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Whether the watch got a proper cancellation for a real compaction, as soon as its member had
-    /// installed a snapshot and could tell it.
+    /// Whether the watch got a well-formed cancellation for a real compaction, as soon as its
+    /// member had installed a snapshot and could reach the client.
     pub fn snapshot_cancelled_the_watch(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         let recently = self.finding.at.before(IN_PROGRESS);
@@ -468,9 +479,9 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// The finding is about a response without previous values, and no earlier one had any. A
-    /// member notes the option before it confirms a watch, so those writes began before the
-    /// confirmation.
+    /// Whether the finding is about a response without previous values, and no earlier response had
+    /// any. A member records the `prev_kv` option before it confirms a watch, so the bug affects
+    /// only writes that began before the confirmation.
     pub fn first_events_lack_previous_values(&self) -> bool {
         let Some(created) = self.received().next() else { return false };
         let has_previous =

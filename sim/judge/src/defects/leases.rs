@@ -1,4 +1,4 @@
-//! Recognizes the known etcd defects of leases.
+//! Recognizes the known bugs of etcd that concern leases.
 
 use std::time::Duration;
 
@@ -49,8 +49,8 @@ fn seconds(ttl_s: i64) -> Duration {
 }
 
 impl<'a> Case<'a> {
-    /// Whether a leader was held up until it was replaced and the lease had expired on its own
-    /// clock, and the lease ended when that leader woke up.
+    /// Whether a fault delayed a leader until it was replaced and the lease had expired on its own
+    /// clock, and the lease ended when that leader resumed.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
         let Some((last, (id, ttl_s))) = self.cited().next().and_then(|it| Some((it, promise(it)?)))
         else {
@@ -87,7 +87,7 @@ impl<'a> Case<'a> {
     }
 
     /// Whether an empty entry was committed in the middle of a term, in place of a membership
-    /// change. Applying it renews all leases, even those that are already being revoked.
+    /// change. Applying such an entry renews all leases, even those that are already being revoked.
     fn renewed_all_leases(&self, during: std::ops::RangeInclusive<Time>) -> bool {
         self.run.internals.committed.array_windows().any(|[before, entry]| {
             entry.command == Command::TermStart
@@ -96,7 +96,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// The race of a keep-alive that explains why its lease has ended early, or is said to.
+    /// The race with a keep-alive that explains why the lease ended early, or was reported with too
+    /// short a TTL. `None` if no race explains that.
     pub fn lost_race(&self) -> Option<Race> {
         let cited = self.cited().next()?;
         let (id, end) = self.shown_end(cited)?;
@@ -121,10 +122,12 @@ impl<'a> Case<'a> {
                     .of_kind(kind)
                     .filter(|it| it.from <= completed && invoked <= it.felt_until)
             };
-            // Then a checkpoint from before the keep-alive may be applied only during it.
+            // If a member is slow to apply, a checkpoint from before the keep-alive may be applied
+            // during the keep-alive.
             let lags = faults(FaultKind::Stall).chain(faults(FaultKind::Disk)).next().is_some();
             let since = if lags { invoked.before(timeout) } else { invoked };
-            // A leader that hands over drops the proposal that clears a checkpoint of any age.
+            // A leader that is transferring its leadership drops the proposal that would clear the
+            // checkpoint, so even an old checkpoint stays in effect.
             let hands_over = self
                 .facts()
                 .processes
@@ -144,8 +147,8 @@ impl<'a> Case<'a> {
             let has_waited = faults(FaultKind::Stall).any(|it| it.fault.members.iter().any(leads))
                 || saved.iter().any(|it| invoked <= it.0 && it.1 == 0)
                 || self.renewed_all_leases(earliest.before(ttl)..=completed);
-            // A new leader gives all leases their TTL and an election timeout. A keep-alive that is
-            // sent after that has passed must be refused.
+            // A new leader gives all leases their TTL plus an election timeout. A keep-alive that
+            // is sent later than that must be refused.
             let extension = Duration::from_millis(self.run.history.settings.election_timeout_ms);
             let elected = leaders().map(|led| led.from).filter(|from| renewed <= *from);
             let last = elected.map(|from| from.after(extension)).fold(renewed, Time::max);
@@ -171,7 +174,8 @@ impl<'a> Case<'a> {
         (is_shortened && earliest <= end).then_some(Race::Checkpoint)
     }
 
-    /// The lease of the finding, and by when it ends according to the answer or entry at fault.
+    /// The ID of the finding's lease, and the time by which the lease ends according to the wrong
+    /// response or log entry.
     fn shown_end(&self, cited: &Operation) -> Option<(i64, Time)> {
         if let Body::LeaseTimeToLive { id, ttl_s: ttl_s @ 0.., .. } = cited.reply()?.body {
             // The remaining TTL is rounded down.
@@ -188,7 +192,8 @@ impl<'a> Case<'a> {
         Some((id, end))
     }
 
-    /// Whether a fault can make a member of its release revoke leases after it was deposed.
+    /// Whether this fault can make the member revoke leases after it was deposed. That depends on
+    /// the member's release.
     fn can_mislead(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let Some(release) =
             self.run.history.process_at(member, fault.from).and_then(|it| it.release)
@@ -211,7 +216,7 @@ impl<'a> Case<'a> {
     }
 
     /// Whether a member became the leader, or a leader restarted, after the cited grant or renewal,
-    /// and had served no linearizable request before the answer that denies the lease.
+    /// and had served no linearizable request before it reported the lease as gone.
     pub fn leader_had_just_begun(&self) -> bool {
         let (Some(renewal), Some(answer)) = (self.cited().next(), self.cited().last()) else {
             return false;
@@ -239,14 +244,15 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// How the cited keep-alives have ended on members with the defect.
+    /// The outcomes of the cited keep-alives that were sent to members with the bug.
     fn renewals(&self) -> impl Iterator<Item = &'a Outcome> {
         let renewals = self.cited().filter(|it| matches!(it.call, Call::LeaseKeepAlive { .. }));
         renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
     }
 
-    /// Whether a member has counted no more keep-alives as unavailable than it has got, and a cited
-    /// one was cancelled. A client also cancels the stream of one that was answered.
+    /// Whether a cited keep-alive was cancelled, and the member has counted no more keep-alives as
+    /// unavailable than it has received. All received keep-alives count, because a client also
+    /// cancels the stream after a response.
     pub fn renewal_was_cancelled(&self) -> bool {
         let fits = |page: &Operation| {
             let Some(Body::Metrics(metrics)) = page.body() else {

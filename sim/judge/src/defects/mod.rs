@@ -1,5 +1,5 @@
-//! Labels findings that match a known defect of the etcd release under test. A labelled finding
-//! still fails the run, unless the user has accepted that defect.
+//! Labels findings that match a known bug of the etcd release under test. A labelled finding still
+//! fails the run, unless the user has accepted that bug.
 
 mod divergence;
 mod evidence;
@@ -20,7 +20,8 @@ use self::evidence::Case;
 use self::signs::{SIGNS, Symptoms};
 use crate::check::Checker;
 
-/// A label for each defect whose evidence the finding has. `data` must be used for one run only.
+/// Returns a label for each known bug whose evidence the finding has. `data` is a cache, and must
+/// be used for one run only.
 pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Label> {
     let started = run.history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
@@ -35,7 +36,8 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
         if !is_symptom || !has_evidence(&Case { run, finding, defect, data }) {
             return None;
         }
-        // A patch may crash or hang in the same place for a reason of its own.
+        // A patched build may crash or hang in the same place because of its patch, so accepting
+        // all unfixed bugs must not cover that.
         let is_of_patch = (finding.is(Rule::UnexpectedExit) || finding.is(Rule::DoesNotStop))
             && run.environment.as_ref().is_some_and(Environment::has_custom_build);
         let is_unfixed = defect.range_of(release)?.fixed.is_none() && !is_of_patch;

@@ -1,5 +1,6 @@
-//! Recognizes the known etcd defects that spoil one field of a response. A finding is theirs only
-//! if it goes away when that field is repaired, so they hide nothing else in the same response.
+//! Recognizes the known bugs of etcd that corrupt one field of a response. A finding gets such a
+//! label only if it disappears when that field is repaired, so the label hides no other error in
+//! the same response.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +47,7 @@ impl Case<'_> {
             }
             self.findings_in(&history, &[Checker::Linearizability, Checker::Reads])
         };
-        // A search stops at its first wrong reply, so this finding may stand for any later one.
+        // The search stops at the first wrong reply, so this finding may have hidden any later one.
         let stands_for = |other: &Finding| {
             other.checker == Checker::Linearizability.name()
                 || other.operations.iter().any(|op| self.finding.operations.contains(op))
@@ -55,8 +56,8 @@ impl Case<'_> {
             && !self.data.despite_leases.get_or_init(remaining).iter().any(stands_for)
     }
 
-    /// Whether a member list is right but for URLs that were refused before its member last
-    /// started.
+    /// Whether a member list is correct except for peer URLs whose update was refused before the
+    /// listing member last started.
     pub fn only_lists_urls_refused_before_a_restart(&self) -> bool {
         let Some(list) = self.cited().next() else { return false };
         let is_refused = |update: &&Operation| {

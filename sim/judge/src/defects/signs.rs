@@ -1,5 +1,5 @@
-//! How each known defect shows in a finding. A defect that is not listed cannot be told from real
-//! corruption, so a run that meets it fails without a label.
+//! How each known bug shows in a finding. A bug that is not listed cannot be distinguished from
+//! real corruption, so a run that hits it fails without a label.
 
 use detsim_record::{ExitCause, Rule};
 
@@ -8,16 +8,16 @@ use super::evidence::Case;
 use super::leases::Race;
 use crate::defects::Checker;
 
-/// The findings that a defect can cause.
+/// The findings that a known bug can cause.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Symptoms {
     Rules(&'static [Rule]),
     Checkers(&'static [Checker]),
-    /// The defect breaks Raft itself.
+    /// The bug breaks Raft itself, so any finding can follow.
     Anything,
 }
 
-/// The checkers that see a member's data go wrong, each for the workloads that it reads.
+/// The checkers that can notice wrong data on a member.
 const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
     Checker::Linearizability,
     Checker::Log,
@@ -30,7 +30,7 @@ const STALE_READS: Symptoms = Rules(&[Rule::StaleRead]);
 const LOST_EVENTS: Symptoms = Rules(&[
     Rule::Resumable,
     Rule::Reliable,
-    // The rest of a transaction's events seem to come too early.
+    // If a transaction's first event is lost, its other events seem to come too early.
     Rule::Ordered,
     Rule::Bookmarkable,
     Rule::Undelivered,
@@ -38,7 +38,8 @@ const LOST_EVENTS: Symptoms = Rules(&[
 const REPEATED_EVENTS: Symptoms =
     Rules(&[Rule::Ordered, Rule::Unique, Rule::Resumable, Rule::Bookmarkable]);
 
-/// A defect's name, its symptoms, and whether a finding with such a symptom has its evidence.
+/// A bug's name, its symptoms, and a test of whether a finding with such a symptom has the bug's
+/// evidence.
 type Sign = (&'static str, Symptoms, fn(&Case<'_>) -> bool);
 
 pub(super) const SIGNS: &[Sign] = &[

@@ -1,5 +1,6 @@
-//! Recognizes the defect of the one watch stream on which a member's locks and elections wait. That
-//! stream keeps the token of the call that opened it, for as long as any call waits.
+//! Recognizes the known bug `waiter-token`. All `Lock` and `Campaign` calls on a member wait on one
+//! shared watch stream. That stream keeps the token of the call that opened it, for as long as any
+//! call waits.
 
 use std::cmp::Reverse;
 
@@ -15,8 +16,9 @@ fn is_waiter(operation: &Operation) -> bool {
 }
 
 impl Case<'_> {
-    /// Whether a waiting call's token was refused, and calls had waited on its member without a
-    /// break since one whose token was revoked or had expired.
+    /// Whether a waiting call failed with an invalid token, and the shared stream may have been
+    /// opened by a call whose token has been revoked or has expired. Calls must have been waiting
+    /// on the member without a break since that call.
     pub fn waited_beside_an_invalid_token(&self) -> bool {
         let history = &self.run.history;
         let is_refused = |operation: &&Operation| {

@@ -1,14 +1,14 @@
-//! The catalog of known etcd defects, each with the releases that have it.
+//! The catalog of etcd's known bugs, each with the releases that have it.
 //!
-//! The fixed releases come from etcd's `CHANGELOG/CHANGELOG-3.*.md`, and the first affected ones
-//! from its `tests/robustness/README.md`. Releases before 3.4 are left out.
+//! The fixed releases come from etcd's `CHANGELOG/CHANGELOG-3.*.md`, and the first affected
+//! releases from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
 use detsim_record::Release;
 
 use super::Workaround::{Avoid, OnlyRoot, Restart, SyncRename};
 use super::{Affected, Defect};
 
-/// The newest minor version of etcd whose defects are known.
+/// The newest minor version of etcd that the catalog covers.
 pub const NEWEST_MINOR: u32 = 7;
 
 const fn fixed(minor: u32, first: u32, fixed: u32) -> Affected {
@@ -19,7 +19,7 @@ const fn unfixed(minor: u32) -> Affected {
     Affected { first: Release { minor, patch: 0 }, fixed: None }
 }
 
-/// The known defects.
+/// The known bugs of etcd. `docs/real-etcd.md` has the same list, which a test enforces.
 pub const DEFECTS: &[Defect] = &[
     Defect {
         name: "13632",

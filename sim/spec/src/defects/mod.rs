@@ -1,5 +1,5 @@
-//! The known defects of etcd's releases, and how runs keep clear of them.
-//! The judge recognizes them.
+//! The known bugs of etcd's releases, and the workarounds with which runs avoid them. The module
+//! `defects` of `detsim-judge` recognizes these bugs in findings.
 
 mod catalog;
 mod traces;
@@ -8,53 +8,54 @@ use detsim_record::{Release, Stack};
 
 pub use self::catalog::{DEFECTS, NEWEST_MINOR};
 
-/// A bug of some releases.
+/// A known bug of some releases of etcd.
 #[derive(Clone, Copy, Debug)]
 pub struct Defect {
-    /// What `option accept=` and `reproduce=` call it: the number of its issue, if it has one.
+    /// The name for `option accept=` and `reproduce=`. It is the number of etcd's issue, if there
+    /// is one.
     pub name: &'static str,
     /// What goes wrong.
     pub what: &'static str,
-    /// The releases that have it, by minor version in ascending order.
+    /// The releases that have the bug, with one range for each minor version in ascending order.
     pub releases: &'static [Affected],
-    /// The pull requests that fixed it, as the changelogs name them.
+    /// The pull requests that fixed the bug, as etcd's changelogs name them.
     pub fix: &'static str,
-    /// How runs keep clear of it, so that it does not mask other bugs.
+    /// How runs avoid the bug, so that it does not mask other bugs.
     pub workaround: Option<Workaround>,
 }
 
-/// The patches of one minor version that have a bug.
+/// The patch releases of one minor version that have a bug.
 #[derive(Clone, Copy, Debug)]
 pub struct Affected {
     /// The first release with the bug.
     pub first: Release,
-    /// The first patch without it, if there is one.
+    /// The number of the first patch release without the bug, if there is one.
     pub fixed: Option<u32>,
 }
 
-/// How runs keep clear of a known defect, unless they reproduce it.
+/// How runs avoid a known bug, unless their scenario asks to reproduce it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workaround {
     /// Workloads leave out some requests, through this value of their `avoid` parameter.
     Avoid(&'static str),
-    /// The server does not sync the directory after it renames a file whose name ends so. A world
-    /// with power losses does that for it.
+    /// etcd does not sync the directory after it renames a file with this suffix. A world that
+    /// simulates power losses makes that sync on etcd's behalf.
     SyncRename(&'static str),
-    /// Sweeps leave out the profiles in which several members serve other users than root.
+    /// Sweeps skip the profiles in which several members serve users other than root.
     OnlyRoot,
-    /// A member that crashes so is restarted at once, as by a service manager. The exit is judged
-    /// like any other.
+    /// A member that crashes from this bug is restarted at once, as a service manager would do. The
+    /// checkers still report the exit.
     Restart,
 }
 
 impl Defect {
-    /// A sentence that gives this defect as the reason for what a run has done.
+    /// A sentence that gives this bug as the reason for a workaround, which `done` describes.
     pub fn explain(&self, done: &str) -> String {
         format!("{done}, because of etcd's known bug {}: {}.", self.name, self.what)
     }
 
-    /// Whether it is known to crash with this message and one of these stacks. For a process that
-    /// does not stop, the message is empty, and the stacks are those of all its goroutines.
+    /// Whether this bug is known to crash with this message and one of these stacks. For a process
+    /// that hangs while it stops, pass an empty message and the stacks of all its goroutines.
     pub fn has_trace(&self, message: &str, stacks: &[Stack]) -> bool {
         let fits = |stack: &Stack, names: &[&str]| {
             let innermost = stack.iter().find(|function| function.starts_with("go.etcd.io/"));
@@ -69,8 +70,8 @@ impl Defect {
         })
     }
 
-    /// The range that holds a release, if that has the defect. A minor version that is newer than
-    /// the catalog is taken to have what the newest one has not fixed.
+    /// The range of affected releases that contains `release`; `None` if that release lacks the
+    /// bug. A minor version that is newer than the catalog is assumed to have all unfixed bugs.
     pub fn range_of(&self, release: Release) -> Option<&Affected> {
         let release = release.min(Release { minor: NEWEST_MINOR, patch: u32::MAX });
         self.releases.iter().find(|affected| {
@@ -79,7 +80,7 @@ impl Defect {
         })
     }
 
-    /// The first release without the defect after one that has it, if there is any.
+    /// The first release after an affected `release` that no longer has the bug, if there is one.
     pub fn fixed_after(&self, release: Release) -> Option<Release> {
         (release.minor..=NEWEST_MINOR).find_map(|minor| {
             let range = self.range_of(release.max(Release { minor, patch: 0 }));
@@ -88,7 +89,7 @@ impl Defect {
     }
 }
 
-/// The known defects that any of these releases has.
+/// The known bugs that at least one of these releases has.
 pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
     let is_present =
         |defect: &&Defect| releases.iter().any(|release| defect.range_of(*release).is_some());

@@ -9,7 +9,7 @@ use super::Model;
 use super::users::{NO_END, Need, ROOT, Users, key_needs};
 use crate::requests::leases_of;
 
-/// Users and roles after some entries of a log.
+/// The users and roles that result from the log entries applied so far.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     users: Users,

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::Blob;
 
-/// The longest TTL in seconds.
+/// The longest TTL that etcd grants, in seconds (`MaxLeaseTTL`).
 pub const TTL_MAX_S: i64 = 9_000_000_000;
 
-/// A lease.
+/// A lease that has been granted and not yet revoked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
-    /// Its TTL in seconds, as granted.
+    /// The granted TTL in seconds.
     pub ttl_s: i64,
-    /// Its keys.
+    /// The keys that are attached to the lease.
     pub keys: BTreeSet<Blob>,
 }
 
@@ -24,7 +24,7 @@ enum Undo {
     Restore { id: i64, ttl_s: i64 },
 }
 
-/// All leases.
+/// The live leases, with a journal for undoing grants and removals.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
     live: BTreeMap<i64, Lease>,
@@ -32,12 +32,11 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// The lease with this id.
     pub fn get(&self, id: i64) -> Option<&Lease> {
         self.live.get(&id)
     }
 
-    /// All leases, ascending.
+    /// All leases, in the order of their IDs.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
         self.live.iter().map(|(&id, lease)| (id, lease))
     }
@@ -69,7 +68,7 @@ impl Leases {
         }
     }
 
-    /// How many grants and removals there were.
+    /// The number of grants and removals so far.
     pub fn steps(&self) -> usize {
         self.journal.len()
     }

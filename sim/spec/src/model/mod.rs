@@ -32,21 +32,22 @@ use store::Store;
 
 use crate::requests::edit_ranges;
 
-/// The successful replies that are allowed. They differ only in the order of ties, and in which
-/// ties a limit cuts off.
+/// The successful replies that the model allows for a request. They differ only in ties, which are
+/// keys with equal sort values: in their order, and in which of them a limit drops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The revision in the header.
     pub revision: i64,
-    /// The body in which ties are in the order of their keys.
+    /// One allowed body: the one in which ties are in the order of their keys.
     pub body: Body,
-    /// For each range in the body that is sorted by a field which keys can share, in order: its
-    /// pairs with their values, and with the ties that its limit has cut off.
+    /// One list for each range in the body that is not sorted by key. The list has the range's
+    /// pairs with their values, followed by the ties that the range's limit has dropped.
     pub(crate) sorted: Vec<Vec<KeyValue>>,
 }
 
 impl Answer {
-    /// The answer for a body whose ranges still have their ties and values.
+    /// Builds an answer from a body whose ranges still have all their values, and all ties beyond
+    /// their limits. Applies `limit` and `keys_only` to the body.
     fn new(call: &Call, revision: i64, mut body: Body) -> Answer {
         let mut sorted = Vec::new();
         edit_ranges(call, &mut body, &mut |range, reply| {
@@ -74,7 +75,7 @@ pub struct Checkpoint {
     compact_revision: i64,
 }
 
-/// The state of a cluster.
+/// The keys and leases of one cluster, with the whole history of the keys.
 #[derive(Clone, Debug)]
 pub struct Model {
     settings: Settings,
@@ -83,7 +84,7 @@ pub struct Model {
     store: Store,
     queues: queues::Queues,
     leases: Leases,
-    /// How many changes there were before the request that is being executed.
+    /// The number of changes in the store when the current request began.
     begun: usize,
 }
 
@@ -138,22 +139,22 @@ impl Model {
         self.revision
     }
 
-    /// The revision up to which history is compacted, -1 at first.
+    /// The revision of the last compaction; -1 if there was none.
     pub fn compact_revision(&self) -> i64 {
         self.compact_revision
     }
 
-    /// Every change, in order.
+    /// Every change of a key, in order.
     pub fn changes(&self) -> &[Change] {
         self.store.changes()
     }
 
-    /// The changes of the revisions from the first to the last, both included.
+    /// The changes of the revisions `first..=last`.
     pub fn changes_between(&self, first: i64, last: i64) -> &[Change] {
         self.store.changes_between(first, last)
     }
 
-    /// Those of them that are in a span.
+    /// The changes of the revisions `first..=last` whose keys are in `span`.
     pub fn changes_in<'a>(
         &'a self,
         span: Span<'_>,
@@ -192,12 +193,12 @@ impl Model {
         self.store.live()
     }
 
-    /// All leases, ascending.
+    /// All leases, in the order of their IDs.
     pub fn leases(&self) -> impl Iterator<Item = (i64, &Lease)> {
         self.leases.iter()
     }
 
-    /// A lease.
+    /// The lease with this ID, if it exists.
     pub fn lease(&self, id: i64) -> Option<&Lease> {
         self.leases.get(id)
     }
@@ -225,7 +226,7 @@ impl Model {
         refusals
     }
 
-    /// Executes a request. A refused one changes nothing.
+    /// Executes a request. A refused request changes nothing.
     ///
     /// # Errors
     ///
@@ -305,7 +306,8 @@ impl Model {
         self.begun = self.store.changes().len();
     }
 
-    /// Takes over the changes of keys that another model has made up to a later revision.
+    /// Copies the changes of keys that `other` has made after this model's revision, up to
+    /// `revision`.
     pub fn follow(&mut self, other: &Model, revision: i64) {
         for change in other.changes_between(self.revision + 1, revision) {
             self.store.import(&change.kv, change.is_delete);
@@ -313,7 +315,8 @@ impl Model {
         self.revision = revision;
     }
 
-    /// Raises the newest revision, and compacts all below.
+    /// Raises the revision and compacts everything below it, as a restore with `--bump-revision`
+    /// does.
     fn bump(&mut self, by: i64) {
         if by > 0 {
             self.revision = bumped_revision(self.revision, by);
@@ -352,7 +355,7 @@ impl Model {
         self.begun = to.changes;
     }
 
-    /// The revision including the current request's changes so far.
+    /// The store's revision including the changes that the current request has made so far.
     fn pending(&self) -> i64 {
         self.revision + i64::from(self.store.changes().len() > self.begun)
     }
@@ -410,7 +413,7 @@ impl Model {
         }
     }
 
-    /// The reply to a range while the newest revision is `now`.
+    /// The reply to a range, as if `now` were the newest revision.
     fn range_as_of(&self, range: &Range, now: i64) -> RangeReply {
         let revision = if range.revision > 0 { range.revision } else { now };
         let span = Span::new(&range.key, &range.range_end);
@@ -477,7 +480,7 @@ impl Model {
         (deleted, if delete.prev_kv { found } else { Vec::new() })
     }
 
-    /// Removes a lease and its keys, ascending, in one revision.
+    /// Removes a lease, and deletes its keys in ascending order within one revision.
     fn revoke(&mut self, id: i64) {
         let lease = self.leases.get(id).expect("only a lease that exists is revoked");
         for key in lease.keys.clone() {

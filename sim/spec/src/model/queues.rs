@@ -1,5 +1,5 @@
-//! Answers the ranges by which the contenders for a lock find its owner or their predecessor.
-//! Sorting all contenders for each of them would take quadratic time.
+//! An index for the ranges with which the contenders for a lock find its owner or their
+//! predecessor. Sorting all contenders for each such range would take quadratic time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -9,21 +9,22 @@ use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
 use super::store::Store;
 use super::{Span, range};
 
-/// A span with fewer keys is sorted for each request.
+/// A span with at most this many keys gets no index, and is sorted for each request.
 const KEYS_MIN: usize = 32;
 
-/// The long queues that ranges have asked for, by `key` and `range_end`.
+/// The indexed queues of contenders, by the `key` and `range_end` of the ranges that read them.
 #[derive(Debug, Default)]
 pub(super) struct Queues(Mutex<BTreeMap<(Blob, Blob), Queue>>);
 
-/// A copy builds its own queues when it needs them.
+/// A clone starts empty, and builds its own indexes when it needs them.
 impl Clone for Queues {
     fn clone(&self) -> Queues {
         Queues::default()
     }
 }
 
-/// The live keys of a span after so many changes of the store.
+/// The live keys of a span and their create revisions, after the first `changes` changes of the
+/// store.
 #[derive(Clone, Debug, Default)]
 struct Queue {
     changes: usize,
@@ -32,7 +33,8 @@ struct Queue {
 }
 
 impl Queues {
-    /// The reply to a range of the live keys, if it asks for one end of a long queue.
+    /// The reply to a range that asks for the oldest or newest key of a long queue. `None` for any
+    /// other range.
     pub fn reply(&self, range: &Range, store: &Store) -> Option<RangeReply> {
         let span = Span::new(&range.key, &range.range_end);
         let is_of_queue = range.sort_target == SortTarget::Create
@@ -58,7 +60,8 @@ impl Queues {
             last => last.saturating_add(1),
         };
         let all = queue.order.range(..(end, Blob::default()));
-        // The second key decides `more`, unless it is a tie.
+        // The second key is needed to compute `more`. If it ties with the first key, fall back to
+        // sorting.
         let ends: Vec<_> = match range.sort_order {
             SortOrder::Descend => all.rev().take(2).collect(),
             _ => all.take(2).collect(),

@@ -17,8 +17,10 @@ pub fn by_target(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
     }
 }
 
-/// The reply to `range`, whose keys are given in ascending order. Ties stay in key order.
-/// The reply keeps its values, and goes beyond its limit to the last tie: see `Answer::new`.
+/// The reply to `range`, given the keys of its span in ascending order. Ties stay in key order.
+///
+/// The reply still has all values, and includes the ties beyond its limit. `Answer::new` removes
+/// both.
 pub(super) fn reply<'a>(range: &Range, kvs: impl Iterator<Item = &'a KeyValue>) -> RangeReply {
     if range.count_only {
         return RangeReply { kvs: Vec::new(), more: false, count: kvs.count() as i64 };
@@ -44,7 +46,7 @@ pub(super) fn reply<'a>(range: &Range, kvs: impl Iterator<Item = &'a KeyValue>) 
     RangeReply { kvs: found.into_iter().cloned().collect(), more, count }
 }
 
-/// A pair as the reply to a range shows it.
+/// A key-value pair as the reply to `range` has it: without its value for `keys_only`.
 pub fn shown(range: &Range, kv: &KeyValue) -> KeyValue {
     let value = if range.keys_only { Blob::default() } else { kv.value.clone() };
     KeyValue { value, ..kv.clone() }

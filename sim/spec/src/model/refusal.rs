@@ -4,14 +4,14 @@
 /// The error of a leader that cannot confirm its leadership when it is to renew a lease.
 pub const NOT_PRIMARY: &str = "not a primary lessor";
 
-/// How a history records an error whose status code is wrong.
+/// The text with which a history records an error whose gRPC status code is unexpected.
 pub fn with_code(code: &str, text: &str) -> String {
     format!("rpc error: code = {code} desc = {text}")
 }
 
 macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident $code:ident $text:literal;)*) => {
-        /// A definite refusal.
+        /// An error that the request and the state of the store determine.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Refusal { $($(#[$doc])* $name,)* }
 
@@ -21,7 +21,7 @@ macro_rules! refusals {
                 match self { $(Refusal::$name => $text,)* }
             }
 
-            /// The name of its gRPC status code.
+            /// The name of the gRPC status code that etcd returns with this error.
             pub const fn code(self) -> &'static str {
                 match self { $(Refusal::$name => stringify!($code),)* }
             }
@@ -63,13 +63,14 @@ refusals! {
 }
 
 impl Refusal {
-    /// How a history records it with the status code of this name, unless that is its own. It is
-    /// the text of a status in gRPC's Go library.
+    /// The text with which a history records this refusal if it came with the status `code`. `None`
+    /// if that is the expected code. The format is that of gRPC's Go library.
     pub fn miscoded(self, code: &str) -> Option<String> {
         (code != self.code()).then(|| with_code(code, self.text()))
     }
 
-    /// The refusal in a text of `miscoded`, and the code that it came with.
+    /// Parses a text of [`Refusal::miscoded`] into the refusal and the status code that it came
+    /// with.
     pub fn from_miscoded(text: &str) -> Option<(Refusal, &str)> {
         let (code, text) = text.strip_prefix("rpc error: code = ")?.split_once(" desc = ")?;
         Refusal::from_text(text).filter(|it| it.code() != code).zip(Some(code))

@@ -16,7 +16,7 @@ use crate::describe;
 pub struct Change {
     /// The resulting pair. After a delete only `key` and `mod_revision` are set, as in an event.
     pub kv: KeyValue,
-    /// The change is a delete.
+    /// Whether the change is a delete.
     pub is_delete: bool,
 }
 
@@ -47,17 +47,17 @@ pub(super) struct Store {
     positions: Vec<Vec<u32>>,
 }
 
-/// A handle to a key, which avoids repeated lookups.
+/// A number that identifies a key, so that the key need not be looked up repeatedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyNumber(u32);
 
 impl Store {
-    /// Every change, by revision and within one in the order of execution.
+    /// Every change, ordered by revision, and within a revision by execution.
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
 
-    /// The changes of the revisions from the first to the last, both included.
+    /// The changes of the revisions `first..=last`.
     pub fn changes_between(&self, first: i64, last: i64) -> &[Change] {
         if first > last {
             return &[];
@@ -67,7 +67,7 @@ impl Store {
         &self.changes[start..end]
     }
 
-    /// Those of them that are in a span.
+    /// The changes of the revisions `first..=last` whose keys are in `span`.
     pub fn changes_in<'a>(
         &'a self,
         span: Span<'_>,
@@ -172,7 +172,7 @@ impl Store {
         }
     }
 
-    /// Makes an absent key live, numbering it if it is new.
+    /// Marks an absent key as live, and gives it a number if it has never existed.
     fn enter(&mut self, key: &Blob) -> KeyNumber {
         let next = KeyNumber(u32::try_from(self.positions.len()).expect("fewer than 2^32 keys"));
         let number = *self.keys.entry(key.clone()).or_insert(next);

@@ -1,7 +1,8 @@
 //! Transactions: branch selection, refusals and execution.
 //!
-//! Comparisons, those of nested transactions on the taken path included, look at the state before
-//! the transaction; so do the checks. Operations see the effects of earlier ones.
+//! All comparisons, including those of nested transactions, see the state before the transaction.
+//! So do the checks that can refuse it. Each operation sees the effects of the operations before
+//! it.
 
 use detsim_record::{
     Blob, Body, Compare, KeyValue, Operator, Target, Txn, TxnOp, TxnOpReply, TxnReply,
@@ -10,7 +11,7 @@ use detsim_record::{
 use super::{Model, Refusal, Span};
 use crate::requests::branch;
 
-/// Which branch each transaction takes: this one, and those nested in the taken branch, in order.
+/// The branch that a transaction takes, and the branches of the transactions nested in that branch.
 struct Path {
     succeeded: bool,
     nested: Vec<Path>,

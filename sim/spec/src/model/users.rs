@@ -47,7 +47,7 @@ pub enum Need<'a> {
 }
 
 impl Users {
-    /// Which of `REFUSALS` a request gets, if any.
+    /// The error from `REFUSALS` that a request gets in this state, if any.
     pub fn refusal(&self, call: &AuthCall) -> Option<&'static str> {
         let no_user = |user: &String| (!self.users.contains_key(user)).then_some(USER_NOT_FOUND);
         let no_role = |role: &String| (!self.roles.contains_key(role)).then_some(ROLE_NOT_FOUND);
@@ -88,7 +88,8 @@ impl Users {
             AuthCall::UserGet { user } => {
                 Body::Names(self.users.get(user)?.iter().cloned().collect())
             }
-            // Since etcd 3.6, this role lists all keys, whatever it was granted.
+            // Since etcd 3.6, the root role is listed with access to all keys, whatever it was
+            // granted.
             AuthCall::RoleGet { role } if role == ROOT && !matches!(minor, Some(..6)) => {
                 Body::Permissions(vec![Permission {
                     key: Blob::default(),

@@ -39,7 +39,8 @@ fn require_key(key: &Blob) -> Result<(), Refusal> {
     if key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
 }
 
-/// A nested transaction may hold as many operations as its parent left of the limit.
+/// Checks the size and the operations of a transaction. A nested transaction may have only as many
+/// operations as its parent has left of `limit`.
 fn check_txn(txn: &Txn, limit: usize) -> Result<(), Refusal> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let Some(rest) = limit.checked_sub(longest) else { return Err(Refusal::TooManyOps) };
@@ -72,7 +73,7 @@ impl<'a> Touched<'a> {
         Ok(())
     }
 
-    /// A delete without an upper end is not seen by this check, as in etcd.
+    /// Whether a delete covers the key. Like etcd, this ignores deletes without an upper end.
     fn deleted(&self, key: &Blob) -> bool {
         self.deletes.iter().any(|span| !matches!(span, Span::From(_)) && span.holds(key))
     }

@@ -8,9 +8,10 @@ use crate::objects::{End, Operation};
 
 /// A client's invocation or completion.
 pub(super) struct Event {
-    /// The line on which it begins.
+    /// The line on which the event begins.
     pub line: usize,
-    /// The client as it is written; `None` if the event names none, so that it has one of its own.
+    /// The `:process` as the file has it. `None` if the event has none, and then it counts as a
+    /// separate client.
     pub process: Option<String>,
     pub kind: EventType,
     /// The name of `:f`.
@@ -108,8 +109,9 @@ impl Done {
     }
 }
 
-/// Pairs events, in the order of invocation. A file with only completions does not say when
-/// operations began.
+/// Pairs invocations with completions, and returns the operations in the order of invocation. If a
+/// file has only completions, each operation is assumed to begin after the previous one of its
+/// process.
 pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
     // Each process's pending operation, with the `:f` of its invocation.

@@ -26,7 +26,8 @@ impl Keyed<'_> {
         Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
     }
 
-    /// What an update wrote. Its completion may supply that, repeat it, or only acknowledge.
+    /// The value that an update wrote. The completion may supply that value, repeat it, or be a
+    /// mere acknowledgement.
     pub(crate) fn written(&self) -> Result<&Edn, Wrong> {
         let is_acknowledgement = |value: &Edn| {
             matches!(value, Edn::Nil | Edn::Bool(true))
@@ -51,7 +52,7 @@ impl Keyed<'_> {
         }
     }
 
-    /// What is not understood about this operation.
+    /// An error that says `what` is not understood about this operation.
     pub fn wrong(&self, what: String) -> Wrong {
         (self.done.line, what)
     }

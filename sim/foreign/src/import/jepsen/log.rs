@@ -5,7 +5,7 @@ use super::super::edn::{Edn, Reader};
 use super::Wrong;
 use super::events::{Event, EventType};
 
-/// The event of a line, if it has a client's.
+/// Parses the client event on a line, if there is one.
 fn event(text: &str, line: usize) -> Option<Result<Event, Wrong>> {
     let mut rest = text;
     let (process, kind, rest) = loop {

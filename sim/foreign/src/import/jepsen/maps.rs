@@ -5,10 +5,10 @@ use super::super::unsupported::Unsupported;
 use super::FUNCTIONS;
 use super::events::{Event, EventType};
 
-/// The fields that make an event.
+/// The fields that this reader interprets.
 const FIELDS: [&str; 6] = ["type", "process", "f", "value", "key", "time"];
 
-/// Fields that say where, when or why something happened, and not what.
+/// Fields that can be ignored, because they say only where, when or why something happened.
 const ANNOTATIONS: [&str; 21] = [
     "index",
     "node",
@@ -33,7 +33,8 @@ const ANNOTATIONS: [&str; 21] = [
     "txn-id",
 ];
 
-/// The event of a map; `None` if it is not a client's.
+/// Converts a map to an event; `None` if the event is not from a client, as those of the nemesis
+/// are not.
 pub(super) fn event(
     line: usize,
     map: &Edn,
@@ -57,7 +58,8 @@ pub(super) fn event(
     };
     match map.get("process") {
         Some(Edn::Integer(_)) => {}
-        // Jepsen numbers its clients. Other tools name them, so a name alone proves nothing.
+        // Jepsen numbers its clients and names its nemesis. Other tools name their clients too, so
+        // a name alone does not identify a nemesis.
         Some(name) => {
             let is_known = FUNCTIONS.contains(&event.function());
             let is_request = is_known || matches!(kind, Some(EventType::Ok | EventType::Fail));

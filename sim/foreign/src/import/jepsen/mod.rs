@@ -60,7 +60,7 @@ pub(super) fn json(
     of_maps(items, assumptions).map_err(|wrong| error(path, wrong))
 }
 
-/// Reads a log. A text without events is in no known format.
+/// Reads a history from Jepsen's log. A text without events is reported as an unknown format.
 pub(super) fn log(
     path: &Path,
     text: &str,

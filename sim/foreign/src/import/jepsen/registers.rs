@@ -9,7 +9,7 @@ use super::keys::{self, Keyed};
 use super::{Done, Part, Wrong};
 use crate::objects::{Access, CellAccess, Effects};
 
-/// Each register's operations.
+/// One part for each register.
 pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     let mut all = keys::split(done, "register")?;
     let texts: Vec<String> = all.iter().map(text).collect();
@@ -54,7 +54,7 @@ fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
     }
 }
 
-/// Removes the versions from an operation's values, and returns the completion's.
+/// Removes the versions from an operation's values, and returns the version in the completion.
 fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
     let take = |value: &mut Edn| {
         let [version, inner] = value.list()? else { return None };
@@ -73,7 +73,7 @@ pub(super) fn are_strings(done: &[Done]) -> bool {
     done.iter().any(|done| done.function == "append" || done.answered.iter().any(is_string))
 }
 
-/// Each string's operations. Nil stands for the empty string.
+/// One part for each string. Nil stands for the empty string.
 pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     let mut accesses = Vec::with_capacity(done.len());
     for keyed in &keys::split(done, "text")? {

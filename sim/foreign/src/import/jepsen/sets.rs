@@ -9,10 +9,10 @@ use super::keys::{self, Keyed};
 use super::{Done, Part, Wrong};
 use crate::objects::{Effects, Growth, Shape};
 
-/// The only set of a history without keys.
+/// The name of the only set in a history without keys.
 const SET: &str = "set";
 
-/// Each set's operations.
+/// One part for each set.
 pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
     let all = if has_pairs(done) { keys::of_one(done, SET) } else { keys::split(done, SET)? };
     let mut adds: BTreeMap<(&str, String), usize> = BTreeMap::new();
@@ -24,7 +24,8 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
     for keyed in &all {
         let key = keyed.key.clone();
         let (value, growth) = if keyed.done.is_read() {
-            // A bag shows an element as often as it was added.
+            // A multiset shows an element as often as it was added, so drop the repeats of elements
+            // that were added several times.
             let mut seen = BTreeSet::new();
             let mut elements = elements(keyed)?;
             if !adds.is_empty() {
@@ -42,7 +43,8 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
     Ok(by_key(growths, |growths| Effects::Growing(Shape::Sets, growths)))
 }
 
-/// Whether one set holds pairs, whose additions look like `[key element]`.
+/// Whether the history has a single set whose elements are pairs. Its additions would otherwise be
+/// mistaken for `[key element]`.
 fn has_pairs(done: &[Done]) -> bool {
     let reads = done.iter().filter(|done| done.is_read() && done.key.is_none());
     reads.filter_map(|read| read.answered.as_ref()).any(|read| match read {
@@ -65,7 +67,7 @@ fn elements(keyed: &Keyed<'_>) -> Result<Vec<String>, Wrong> {
     Err(keyed.wrong(what.to_owned()))
 }
 
-/// Whether Clojure's `*print-length*` has cut a collection short.
+/// Whether Clojure's `*print-length*` has truncated a collection.
 pub(super) fn is_abridged(items: &[Edn]) -> bool {
     matches!(items.last(), Some(Edn::Word(word)) if word == "...")
 }

@@ -117,7 +117,8 @@ type Messages = Vec<(Time, WatchMessage)>;
 /// A report that is being read.
 struct Report<'a> {
     unsupported: Unsupported<'a>,
-    /// The members that answered, after a nameless one that stands for all that are not named.
+    /// The members that responded. The first entry has no name, and stands for all members that the
+    /// report does not name.
     members: Vec<MemberName>,
     /// The operations, each with its location and, if it is a watch, its messages.
     operations: Vec<(Operation, String, Messages)>,
@@ -242,7 +243,8 @@ fn full_location(path: &Path, record: &Record) -> String {
     format!("{}, {}", path.display(), record.location())
 }
 
-/// The same in short, as the name of an operation: `client-3 line 12`, `client-3 watch line 2`.
+/// A record's short location, which names its operation: `client-3 line 12`, `client-3 watch line
+/// 2`.
 fn location(path: &Path, record: &Record) -> String {
     let client = path.parent().and_then(client).map(|number| format!("client-{number} "));
     let file = if path.ends_with(WATCHES) { "watch " } else { "" };

@@ -135,7 +135,7 @@ pub(super) fn outcome(call: &Call, response: &Response) -> Result<Outcome, Strin
     Ok(Outcome::Ok(Reply { header: Header { revision, ..Header::default() }, body }))
 }
 
-/// A key with the value and revisions of a pair.
+/// Converts a pair of the report to a key-value pair with this key.
 pub(super) fn key_value(key: &str, pair: &Pair) -> KeyValue {
     KeyValue {
         key: Blob::text(key),
@@ -152,8 +152,9 @@ fn range_reply(found: &Found) -> RangeReply {
     RangeReply { more: found.count > kvs.len() as i64, count: found.count, kvs }
 }
 
-/// Results do not say of which kind they are: one that has content shows it, and an empty one is
-/// of the kind that was asked for.
+/// Converts the response to a transaction. The report does not say which kind of operation each
+/// result belongs to. The content of a result shows its kind, and an empty result is taken to be of
+/// the requested kind.
 fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
     let ops = if reply.failure { &txn.failure } else { &txn.success };
     let response = |(nth, found): (usize, &Found)| {
@@ -166,7 +167,7 @@ fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
                 TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
             }
             (_, true, 0) => TxnOpReply::Put { revision, prev_kv: None },
-            // No request of these reports has such a result.
+            // No request can have such a result, so produce a reply that the model will reject.
             _ => TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() }),
         }
     };

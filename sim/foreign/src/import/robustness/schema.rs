@@ -23,7 +23,7 @@ fn empty() -> Value {
     Value::Object(serde_json::Map::new())
 }
 
-/// Visits the fields that are set in `given` and did not survive in `kept`.
+/// Calls `visit` with each field that is set in `given` and missing from `kept`.
 fn lost(given: &Value, kept: &Value, visit: &mut impl FnMut(&str)) {
     match (given, kept) {
         (Value::Object(given), Value::Object(kept)) => {
@@ -41,7 +41,7 @@ fn lost(given: &Value, kept: &Value, visit: &mut impl FnMut(&str)) {
     }
 }
 
-/// Declares Go structures.
+/// Declares structs that deserialize from Go's JSON, with a default for each missing field.
 macro_rules! structures {
     ($($name:ident { $($(#[$meta:meta])* $field:ident: $type:ty,)* })*) => {$(
         #[derive(Default, Deserialize, Serialize)]
@@ -132,7 +132,7 @@ structures! {
         key: String,
         value: ValueOrHash,
         mod_revision: i64,
-        /// Early reports have none.
+        /// Reports of early releases have no version.
         version: Option<i64>,
     }
 

@@ -21,7 +21,8 @@ pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Receive
     let mut newest = 1;
     for response in watch.responses.iter().flatten() {
         let events = response.events.iter().flatten().map(event).collect::<Result<Vec<_>, _>>()?;
-        // The client shows progress to every watch of a stream, also to those that start later.
+        // etcd's Go client passes a progress notification to every watch of a stream, even to
+        // watches that start at a later revision.
         let progress = response.is_progress_notify
             && response.revision >= request.start_revision.saturating_sub(1);
         let first = match events.first() {
@@ -49,7 +50,7 @@ fn request(request: &WatchRequest) -> Watch {
     if request.with_prefix {
         range_end = request.key.clone().into_bytes();
         match range_end.last_mut() {
-            // No byte of UTF-8 is 0xff.
+            // This cannot overflow, because UTF-8 has no byte 0xff.
             Some(last) => *last += 1,
             None => range_end.push(0),
         }

@@ -95,7 +95,7 @@ fn valid_histories_pass_in_unusual_forms() {
     assert!(passes(&imported(&(named + &sequence(&[("read", "nil", "1")])))));
 }
 
-/// What is said about the violation in a history.
+/// The note or doubt that the importer attaches to the violation in a history.
 fn disputed(text: &str) -> Option<Dissent> {
     assert!(!found(text).is_empty(), "{text}");
     let Imported { parts, conventions, .. } = imported(text);

@@ -21,7 +21,7 @@ fn error(text: &str) -> String {
     result.expect_err("it is malformed").to_string()
 }
 
-/// The one thing in a history that is not understood.
+/// The only message about content that the importer does not understand.
 fn not_understood(text: &str) -> String {
     let Imported { parts, mut not_understood, .. } = imported(text);
     assert_eq!((parts.len(), not_understood.len()), (0, 1), "{not_understood:?} in {text}");

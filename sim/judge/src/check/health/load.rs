@@ -1,4 +1,4 @@
-//! Finds the times in which clients asked for more than a healthy member must serve.
+//! Finds the periods of overload, in which clients asked for more than a healthy member must serve.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use detsim_spec::requests::payloads;
 
 use super::{Health, Scope, Window};
 
-/// The times in which clients had many requests, or large ones, in flight, or in which the usual
-/// links and disks, or the clients themselves, were too slow.
+/// The windows in which clients had too many bytes or requests in flight, or in which the
+/// scenario's `usual` links and disks, or detsim's own clients, were too slow.
 pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     let least = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
     let work =
@@ -30,8 +30,8 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     all
 }
 
-/// The times in which the narrowest `usual` queue would be busy with the run's values for so long
-/// that it delays heartbeats. A written value is counted once for each member.
+/// The periods in which the slowest `usual` link or disk is so busy with the run's values that it
+/// delays heartbeats. A written value is counted once for each member.
 fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
     let Some(bytes_per_s) = health.history.hardware.bandwidth else { return Vec::new() };
     let History { operations, watched, members, .. } = health.history;
@@ -66,12 +66,13 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
 }
 
 impl Health<'_> {
-    /// When a narrow `usual` link or disk was busy.
+    /// The periods in which a slow `usual` link or disk had a backlog.
     pub(in crate::check) fn backlogs(&self) -> &[(Time, Time)] {
         self.backlogs.get_or_init(|| backlogs(self))
     }
 
-    /// When members had as many calls open as their `--max-concurrent-streams` allow.
+    /// The windows in which a member had more calls open than its `--max-concurrent-streams`
+    /// allows.
     pub(in crate::check) fn full_streams(&self) -> &[Window] {
         let history = self.history;
         self.full_streams.get_or_init(|| {
@@ -86,7 +87,7 @@ impl Health<'_> {
     }
 }
 
-/// The times in which the weights of the operations in flight add up to at least a limit.
+/// The windows in which the weights of the operations in flight add up to at least `limit`.
 fn in_flight<'a>(
     operations: impl Iterator<Item = (&'a Operation, usize)>,
     limit: usize,

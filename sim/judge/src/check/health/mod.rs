@@ -1,8 +1,9 @@
-//! Computes the cluster's health over a run, once for all checkers: when faults excuse each member
-//! or link, which periods are free of faults ("quiet"), and when each member has a working leader.
+//! Computes the cluster's health over a run, once for all checkers: when faults affect each member
+//! or link, when the cluster must recover, and when each member has a working leader.
 //!
-//! Checkers ask this module whether a member was healthy, instead of reading nemesis events. The
-//! answer is either the time from which a requirement applies, or the exemption that waives it.
+//! Checkers ask this module whether a member was healthy, instead of reading the faults themselves.
+//! They get either the time from which a requirement applies, or a `Waiver`: the exemption that
+//! lifts the requirement, with the time of its cause.
 
 mod load;
 mod periods;
@@ -29,36 +30,37 @@ use crate::check::support::real_time::HighestRevisions;
 pub struct Health<'a> {
     pub(super) history: &'a History,
     pub(super) internals: Option<&'a Internals>,
-    /// The time bounds that hold where no exemption does.
+    /// The deadlines that apply when no exemption does.
     pub(super) bounds: Bounds,
-    /// In the order of their beginnings; none without internals.
+    /// The periods in which members led, ordered by their beginnings. Empty without internals.
     pub(super) leaderships: Vec<Leadership>,
-    /// The exemptions that the run does without.
+    /// The exemptions that the scenario has turned off.
     withheld: &'a [Exemption],
-    /// Ordered by their beginnings.
+    /// The periods in which exemptions apply, ordered by their beginnings.
     windows: Vec<Window>,
     /// By member, the windows in which its clients lose their connections, ordered by their ends.
     disconnections: Vec<Vec<Window>>,
     /// The windows of `BitRot`, which are looked up for every applied entry.
     rotten: Vec<Window>,
-    /// All quiet periods in order, the one at the end of the run included.
+    /// The recovery periods in order, including the one at the end of the run.
     quiet_periods: Vec<QuietPeriod>,
-    /// By member, consecutive spans that cover all time; none without internals.
+    /// For each member, when it had which working leader. The spans cover the whole run without
+    /// gaps. Empty without internals.
     spans: Vec<Vec<Span>>,
     configurations: Vec<service::Voters>,
-    /// By member. They are computed when something is late or has failed.
+    /// For each member, when it need not serve. Computed only if a request was late or failed.
     excuses: OnceCell<Vec<periods::Excuses>>,
-    /// When members had more calls than their flags allow, which is as rarely needed.
+    /// The cache of [`Health::full_streams`].
     full_streams: OnceCell<Vec<Window>>,
-    /// When a narrow `usual` link or disk was busy.
+    /// The cache of [`Health::backlogs`].
     backlogs: OnceCell<Vec<(Time, Time)>>,
     acknowledged: HighestRevisions<'a>,
     space: OnceCell<SpaceEstimate>,
 }
 
 impl<'a> Health<'a> {
-    /// The health as the history shows it, and the internals if there are any. The `withheld`
-    /// exemptions are never in force.
+    /// Computes the health from the history, and from the members' internal state if it was
+    /// recorded. The `withheld` exemptions never apply.
     pub fn of(
         history: &'a History,
         internals: Option<&'a Internals>,
@@ -101,29 +103,31 @@ impl<'a> Health<'a> {
         health
     }
 
-    /// The exemption for a cause that happened at this time, unless the run does without it.
+    /// A waiver for a cause that happened at `since`. `None` if the scenario has turned the
+    /// exemption off.
     pub(super) fn grant(&self, exemption: Exemption, since: Time) -> Option<Waiver> {
         self.grants(exemption).then_some(exemption.since(since))
     }
 
-    /// Whether the run has this exemption.
+    /// Whether the exemption is turned on in this run.
     pub(super) fn grants(&self, exemption: Exemption) -> bool {
         !self.withheld.contains(&exemption)
     }
 
-    /// When clients were told of which revisions.
+    /// When clients first saw each revision.
     pub(super) fn acknowledged(&self) -> &HighestRevisions<'a> {
         &self.acknowledged
     }
 
-    /// The space that the run's puts can take.
+    /// An upper bound on the database space that the run's puts take.
     pub(super) fn space(&self) -> &SpaceEstimate {
         let internals = self.internals.filter(|internals| !internals.is_inferred);
         self.space.get_or_init(|| SpaceEstimate::of(self.history, internals))
     }
 
-    /// Why a request need not have been answered by a time, although it is `allowed` less. Its
-    /// member must first have had one working leader for long enough to catch up.
+    /// Why a request need not have been answered by `until`, although more than the `allowed` time
+    /// has passed. The time counts only once the member has had one working leader for long enough
+    /// to catch up.
     pub(super) fn postponement(
         &self,
         operation: &Operation,
@@ -139,7 +143,8 @@ impl<'a> Health<'a> {
             let due = span.since.after(self.bounds.catch_up()).max(invoked).after(allowed + lost);
             match span.term {
                 Err(waiver) => cause = cause.or(Some(waiver)),
-                // Only its client ends a membership change that was lost.
+                // If the proposal of a membership change is lost, the call hangs until its client
+                // gives up.
                 Ok(_)
                     if may_be_lost
                         && call.is_membership_change()
@@ -151,7 +156,8 @@ impl<'a> Health<'a> {
                 Ok(_) => {}
             }
         }
-        // Two spans with different leaders may follow each other directly.
+        // Without another cause, the leader changed between two spans that follow each other
+        // directly.
         cause.or(Some(self.election(until)))
     }
 
@@ -161,7 +167,8 @@ impl<'a> Health<'a> {
         self.windows[..begun].iter().filter(move |window| window.until >= from)
     }
 
-    /// What delayed a member's timers, or its responses on their way to clients, in `from..=to`.
+    /// The fault that delayed a member's timers, or its responses on their way to clients, in
+    /// `from..=to`.
     pub(super) fn delay(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         use Exemption::{ClockDrift, DegradedLink, Partition, Paused, SlowProcessor};
         let delays = |window: &&Window| match window.exemption {
@@ -178,13 +185,14 @@ impl<'a> Health<'a> {
         own.find(|window| window.from < to && from <= window.until).map(Window::waiver)
     }
 
-    /// The first window, from the operation's invocation on, in which its connection was lost.
+    /// The first window in which the operation's connection was lost, at or after its invocation.
     pub(super) fn disconnection(&self, operation: &Operation) -> Option<&Window> {
         let own = self.disconnections.at(operation.member)?;
         own.get(own.partition_point(|window| window.until < operation.invoked))
     }
 
-    /// `DeadConnection`, if the operation's client lost its connection unawares by `until`.
+    /// `DeadConnection`, if the operation's connection died by `until` without its client being
+    /// notified.
     pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Waiver> {
         let open = operation.invoked..=until.min(operation.completed);
         let mut own = self.disconnections.at(operation.member)?.iter();
@@ -193,19 +201,21 @@ impl<'a> Health<'a> {
         dead.map(Window::waiver)
     }
 
-    /// When a member has loaded a state in `from..=to`, from a snapshot or at a start.
+    /// The time in `from..=to` at which a member started or installed a snapshot, if it did.
     pub(super) fn loaded(&self, member: MemberIndex, (from, to): (Time, Time)) -> Option<Time> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|it| it.1)
     }
 
-    /// All quiet periods, in order.
+    /// The recovery periods in order. These are the periods without faults in which a quorum is
+    /// running.
     pub(super) fn quiet_periods(&self) -> &[QuietPeriod] {
         &self.quiet_periods
     }
 
-    /// The quiet period in which the member is a survivor at this time, if any.
+    /// The recovery period that contains `at`, if the member is one of those that must recover in
+    /// it.
     pub(super) fn quiet_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
         let holds = |period: &&QuietPeriod| (period.healed..=period.until).contains(&at);
         self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
@@ -216,30 +226,30 @@ impl<'a> Health<'a> {
         !matches!(window.scope, Scope::Member(host) if self.history.app_on(host).is_some())
     }
 
-    /// `Unhealed`, because of the last thing that the harness did.
+    /// A waiver `Unhealed` whose cause is the last event of the scenario.
     pub(super) fn unhealed(&self) -> Waiver {
         Exemption::Unhealed.since(self.history.facts().last_event)
     }
 
-    /// `NoLeader`, because of the last election by a time.
+    /// A waiver `NoLeader` whose cause is the last election up to the time `by`.
     pub(super) fn election(&self, by: Time) -> Waiver {
         let last = self.leaderships.iter().rfind(|led| led.from <= by);
         Exemption::NoLeader.since(last.map_or(Time::ZERO, |led| led.from))
     }
 
-    /// `NoQuorum`, for followers that have been with their leader only since a time. `Starting` if
-    /// nothing else has happened by then.
+    /// The waiver for a leader whose followers have followed it only from `since` on. It is
+    /// `Starting` if there was no fault before then, and `NoQuorum` otherwise.
     pub(super) fn without_quorum(&self, since: Time) -> Waiver {
         let is_new = self.history.facts().disturbances().all(|at| since < at);
         if is_new { Exemption::Starting } else { Exemption::NoQuorum }.since(since)
     }
 
-    /// Whether any configuration is known.
+    /// Whether the record shows who the voters were at any time.
     pub(super) fn knows_voters(&self) -> bool {
         self.configurations.iter().any(|it| it.since != Time::NEVER && !it.voters.is_empty())
     }
 
-    /// A member's spans from the one that holds `at`; none without internals.
+    /// A member's spans, beginning with the span that contains `at`. Empty without internals.
     pub(super) fn spans_from(&self, member: MemberIndex, at: Time) -> &[Span] {
         let spans = self.spans.at(member).map_or(&[][..], Vec::as_slice);
         &spans[spans.partition_point(|span| span.until <= at)..]
@@ -254,9 +264,9 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// For each voter of a member that leads just before `at`: since when it has followed that
-    /// leader unimpaired, or why it does not. The leader comes first. Empty unless the member leads
-    /// and is a voter.
+    /// One item for each voter of `leader` just before `at`: since when the voter has followed that
+    /// leader without a fault, or why it does not follow. The leader's own item comes first. Empty
+    /// unless `leader` leads at that time and is a voter.
     pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Waiver>> {
         let Some(internals) = self.internals else { return Vec::new() };
         let states = || internals.raft.iter().rev().filter(|state| state.at < at);
@@ -291,7 +301,7 @@ impl<'a> Health<'a> {
     }
 }
 
-/// The quiet periods in the middle of a run, and the one at its end if it ended healed.
+/// The recovery periods in the middle of a run, and the one at its end if all faults were healed.
 fn quiet_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
     if withheld.contains(&Exemption::Unhealed) {
         let requested: BTreeSet<MemberIndex> =

@@ -1,11 +1,13 @@
-//! Decides when a member is healthy, and so owes answers, events and expiries.
+//! Decides when a member is healthy, and so must answer requests, deliver events and expire leases.
 //!
-//! At any other time it has an excuse. An excuse begins with a recorded event. It ends when the
-//! member has served a request that was sent after the event's effects were over, and at the latest
-//! when the member has had the time to catch up. An election without such an event excuses nothing.
+//! At any other time the member has an excuse. An excuse begins with a recorded event, such as a
+//! fault. It ends when the member has served a request that was sent after the event's effects were
+//! over, and at the latest when the member has had the time to catch up. An election without such
+//! an event excuses nothing.
 //!
-//! Without internals, nobody knows who leads. Any fault then excuses all members, for as long as
-//! recovery may take. So does an election, since real time has stalls that are not recorded.
+//! Without internals, the leader is unknown. Any fault then excuses all members for as long as
+//! recovery may take. So does an election, because real processes have stalls that are not
+//! recorded.
 
 use std::time::Duration;
 
@@ -16,15 +18,15 @@ use detsim_record::{
 use super::{Health, Scope, Span, Window, load, service};
 use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
-/// What must work for an obligation to be met.
+/// The parts of the cluster that must work for a member to meet an obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     /// The member, and its link to the clients.
     Member,
-    /// Also its leader, and a quorum.
+    /// The member, its link to the clients, its leader and a quorum.
     Quorum,
-    /// The same, whatever the load and whatever operators ask for: the member may refuse a request,
-    /// but it must answer. [`Health::postponement`] decides that.
+    /// The same parts as `Quorum`, but overload and operators' requests are no excuse: the member
+    /// may refuse a request, but it must respond. [`Health::postponement`] decides this case.
     Leader,
 }
 
@@ -37,9 +39,10 @@ struct Excuse {
 
 /// One member's excuses. In each list, the beginnings and the ends ascend.
 pub(super) struct Excuses {
-    /// For `Needs::Member`, and for `Needs::Quorum`.
+    /// The excuses for faults: first those for `Needs::Member`, then those for `Needs::Quorum`.
     faults: [Vec<Excuse>; 2],
-    /// These only make the member slow, and count where a quorum is needed.
+    /// The excuses for overload. They only slow the member down, and apply only if a quorum is
+    /// needed.
     overloads: Vec<Excuse>,
 }
 
@@ -55,8 +58,8 @@ impl Health<'_> {
         self.excuses(member, needs).into_iter().find_map(first)
     }
 
-    /// The end of the first stretch of this length, from a time on, in which a member is healthy.
-    /// `Time::NEVER` if there is none.
+    /// The earliest time by which a member has been healthy for `length` without a fault, counting
+    /// from `from`. `Time::NEVER` if that never happens.
     pub(in crate::check) fn healthy_for(
         &self,
         member: MemberIndex,
@@ -64,7 +67,7 @@ impl Health<'_> {
         (mut from, length): (Time, Duration),
     ) -> Time {
         let [faults, overloads] = self.excuses(member, needs);
-        // A fault restarts the stretch, but overload only lengthens it.
+        // A fault restarts the count, but overload only pauses it.
         let end = |from: Time| {
             let (mut end, mut counted) = (from.after(length), from);
             for overload in since(overloads, from) {
@@ -85,8 +88,8 @@ impl Health<'_> {
         end(from)
     }
 
-    /// Why the shared stream that a watch has joined may have been dead: its member was down, or
-    /// its link had a fault, since the stream's last response.
+    /// Why the shared stream that a watch has joined may already have been dead: since the stream's
+    /// last response, its member was down or the member's link to the clients had a fault.
     pub(in crate::check) fn dead_stream(&self, watch: &Operation) -> Option<Waiver> {
         let History { operations, watched, .. } = self.history;
         let stream = |operation: &Operation| match &operation.call {
@@ -143,13 +146,14 @@ impl Health<'_> {
     }
 }
 
-/// The excuses that have not ended before a time.
+/// The excuses that have not ended before `from`.
 fn since(all: &[Excuse], from: Time) -> &[Excuse] {
     &all[all.partition_point(|it| it.until < from)..]
 }
 
 impl Excuses {
-    /// `others` are the excuses that count only where a quorum is needed.
+    /// Collects the excuses of the member that `served` is about. `others` are the excuses that
+    /// apply only if a quorum is needed.
     fn of(health: &Health<'_>, served: &Served, causes: &[Window], others: Vec<Excuse>) -> Excuses {
         let member = served.member;
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
@@ -169,7 +173,8 @@ impl Excuses {
     }
 }
 
-/// The linearizable requests that a member has served, in the order of their invocations.
+/// The invocation and completion times of the linearizable requests that a member has served, in
+/// the order of invocation.
 struct Served {
     member: MemberIndex,
     times: Vec<(Time, Time)>,
@@ -185,12 +190,13 @@ impl Served {
         Served { member, times }
     }
 
-    /// When the first of those that were sent from a time on was answered.
+    /// When the member answered the first request that was sent at or after `at`.
     fn after(&self, at: Time) -> Time {
         self.times.get(self.times.partition_point(|it| it.0 < at)).map_or(Time::NEVER, |it| it.1)
     }
 
-    /// The excuse for a cause whose effects last for this interval.
+    /// The excuse for a cause whose effects last from `from` until `until`. It extends beyond
+    /// `until` while the member catches up.
     fn excuse(&self, health: &Health<'_>, waiver: Waiver, (from, until): (Time, Time)) -> Excuse {
         let catch_up = match (waiver.exemption, health.internals) {
             // A new member that is ready has nothing to catch up with.
@@ -198,14 +204,15 @@ impl Served {
             (_, Some(_)) => health.bounds.catch_up(),
             (_, None) => recovery(health, until),
         };
-        // The next request may be sent at the very time of the answer.
+        // End the excuse just before the response, because the next request may be sent at the same
+        // instant and must not be excused.
         let served = self.after(until).before(Duration::from_nanos(1));
         Excuse { from, until: until.after(catch_up).min(served).max(until), waiver }
     }
 }
 
-/// From when clients may notice a cause. A process that exits by itself fails before it is gone,
-/// and in real time every event is recorded late.
+/// The earliest time at which clients may notice a cause. A process that exits by itself fails
+/// requests before it is gone, and a run in real time records every event a little late.
 fn noticeable(health: &Health<'_>, cause: &Window) -> Time {
     let mut exits = health.history.own_exits();
     if exits.any(|it| (it.at, Scope::Member(it.member)) == (cause.from, cause.scope)) {
@@ -225,8 +232,8 @@ fn can_depose(cause: &Window, (from, to): (Time, Time)) -> bool {
     }
 }
 
-/// The part of a span without a leader in which one should long have been elected: nothing has
-/// happened for twice the time that recovery may take, and only a minority is down.
+/// The part of a leaderless span in which a leader should long have been elected: nothing has
+/// happened for twice the recovery time, and only a minority of the voters is down.
 fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
     let ended = health.history.ended;
     let changes = causes
@@ -251,7 +258,8 @@ fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time,
     })
 }
 
-/// Whether data, flags and members never change. Otherwise a quorum may be gone for good.
+/// Whether the run never changes data directories, flags or the membership. Any such change may
+/// destroy the quorum permanently.
 fn keeps_its_quorum(history: &History, causes: &[Window]) -> bool {
     let processes = &history.processes;
     history.facts().processes.data_changes.is_empty()
@@ -268,7 +276,8 @@ fn recovery(health: &Health<'_>, at: Time) -> Duration {
     health.history.recovery_within(at).max(health.bounds.catch_up())
 }
 
-/// The times in which a member had no working leader, if they began soon after a cause.
+/// The excuses for the times in which a member had no working leader, if those times began soon
+/// after a cause.
 fn without_leader(
     health: &Health<'_>,
     spans: &[Span],
@@ -319,7 +328,8 @@ fn without_leader(
     all
 }
 
-/// The times of all causes and elections, each with the recovery after it.
+/// The excuses of a member if the leader is unknown: every cause and every election, each followed
+/// by the time for recovery.
 fn during_any_fault(
     health: &Health<'_>,
     causes: &[Window],
@@ -329,7 +339,7 @@ fn during_any_fault(
     let history = health.history;
     let recovered = |at: Time| at.after(history.recovery_within(at));
 
-    // Once any member serves, there is a quorum that this one can follow.
+    // Once any member serves, there is a quorum that this member can follow.
     let serves = |at: Time| {
         cluster.iter().map(|it| recovered(it.after(at))).fold(served.after(at), Time::min)
     };
@@ -338,14 +348,15 @@ fn during_any_fault(
         let (from, waiver) = (noticeable(health, cause), cause.waiver());
         let until = match cause.exemption {
             Exemption::Starting => serves(Time::ZERO),
-            // The change may have cut the member off.
+            // The change may have removed this member, or made it unreachable.
             Exemption::MembershipChange => served.after(cause.until).max(recovered(cause.until)),
             _ if must_recover => {
                 serves(cause.until).clamp(recovered(cause.until), recovered(recovered(cause.until)))
             }
             _ => serves(cause.until).max(recovered(cause.until)),
         };
-        // What the runner calls quiet is, even if a member that is not needed stays down.
+        // Every excuse ends at the deadline of a recovery period, even if a member that the quorum
+        // does not need stays down.
         let quiet = health.quiet_periods().iter().filter(|it| cause.from <= it.healed);
         let due = quiet
             .filter(|it| it.survivors.contains(&served.member))
@@ -365,7 +376,7 @@ fn during_any_fault(
     all
 }
 
-/// Whether a fault delays nothing by more than the bounds allow anyway.
+/// Whether a fault causes no delay beyond what the deadlines allow anyway.
 fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
     let mut drifts =
         health.history.facts().faults.of_kind(FaultKind::Clock).filter(|it| it.from == window.from);
@@ -374,8 +385,8 @@ fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
             && drifts.all(|it| it.fault.rate_ppm.is_none_or(|it| it.abs() <= DRIFT_PPM_MAX))
 }
 
-/// Everything that can make a correct member fail a request, in order. That is more than what can
-/// make it hang.
+/// Everything that can make a correct member fail a request, in order. This adds disk errors, reset
+/// connections and overload to `all`, which has only what can make a request hang.
 fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
     let faults = &health.history.facts().faults;
 

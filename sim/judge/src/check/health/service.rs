@@ -15,13 +15,13 @@ use super::windows::{Scope, Window};
 use crate::check::white_box::membership;
 use detsim_spec::deadlines::REDIAL;
 
-/// An interval in which a member has the same working leader, or the same reason to have none.
+/// An interval in which a member has the same working leader, or lacks one for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub since: Time,
     pub until: Time,
-    /// Proposals from before this time may be lost: the member catches up, or its peers have not
-    /// replaced the streams that it had before a power loss, and etcd's pipeline overflows.
+    /// Proposals from before this time may be lost. Either the member is still catching up, or its
+    /// peers still write to the streams from before its power loss, and etcd's pipeline overflows.
     pub reliable_since: Time,
     /// The leader's term, or why the member need not serve.
     pub term: Result<u64, Waiver>,
@@ -37,7 +37,7 @@ enum Change<'a> {
     Ends(&'a Window),
 }
 
-/// The voters in a member's configuration from some time on; none if they are not known.
+/// The voters in a member's configuration from `since` on. The list is empty if they are not known.
 pub(super) struct Voters {
     pub since: Time,
     pub member: MemberIndex,
@@ -62,7 +62,8 @@ pub(super) fn configurations(history: &History, internals: &Internals) -> Vec<Vo
     internals.facts.iter().filter_map(shown).collect()
 }
 
-/// For each member, consecutive spans from the beginning of the run on. The last one never ends.
+/// For each member, spans that cover the run from its beginning without gaps. The last span never
+/// ends.
 pub(super) fn spans(
     health: &Health<'_>,
     windows: &[Window],
@@ -118,16 +119,17 @@ fn changes<'a>(
     changes
 }
 
-/// The members and the windows in force at one point in time.
+/// The state of the members, and the active windows, at one point in time.
 struct Cluster<'a> {
     health: &'a Health<'a>,
-    /// The exemptions in force for each scope, one for each window.
+    /// For each scope, the waivers of its active windows.
     impaired: BTreeMap<Scope, Vec<Waiver>>,
     raft: Vec<Option<&'a RaftState>>,
     voters: Vec<&'a [u64]>,
-    /// When each member's peers have noticed its last power loss.
+    /// For each member, the time by which its peers have noticed its last power loss.
     redialed: Vec<Time>,
-    /// The window that began last, which is taken for the cause if a leader or a quorum is missing.
+    /// The waiver of the window that began last. It counts as the cause if a leader or a quorum is
+    /// missing.
     latest: Option<Waiver>,
 }
 
@@ -152,13 +154,14 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Fails with the first exemption that is in force for one of the scopes.
+    /// Returns the first active waiver of any of the scopes as an error.
     fn unimpaired(&self, scopes: &[Scope]) -> Result<(), Waiver> {
         let mut active = scopes.iter().filter_map(|scope| self.impaired.get(scope)?.first());
         active.next().map_or(Ok(()), |exemption| Err(*exemption))
     }
 
-    /// Fails with the exemption, unless the run does without it.
+    /// Returns a waiver for the exemption as an error. If the exemption is turned off, returns term
+    /// 0 instead, so that the member must serve.
     fn exempt(&self, exemption: Exemption) -> Result<u64, Waiver> {
         match self.latest {
             Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
@@ -189,7 +192,7 @@ impl<'a> Cluster<'a> {
         Ok(leader.term)
     }
 
-    /// The state of the member's leader, if that still leads in the member's term.
+    /// The raft state of the member's leader, if that leader still leads in the member's term.
     fn leader_of(&self, member: MemberIndex) -> Option<&'a RaftState> {
         let known = self.raft[member]?;
         self.raft.iter().flatten().copied().find(|state| {

@@ -14,7 +14,7 @@ use detsim_spec::deadlines::{IN_FLIGHT, READ_INDEX_RETRY, REDIAL, RETRANSMISSION
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     Member(MemberIndex),
-    /// Both directions; the smaller end comes first.
+    /// A link in both directions. The smaller end comes first.
     Link(LinkEnd, LinkEnd),
     Cluster,
 }
@@ -32,9 +32,9 @@ pub struct Window {
     pub exemption: Exemption,
     pub scope: Scope,
     pub from: Time,
-    /// When its effects are over.
+    /// When the effects of the cause are over.
     pub until: Time,
-    /// The operator's request that is the cause, if it is one.
+    /// The operator's request that caused the window, if a request did.
     pub operation: Option<OpId>,
 }
 
@@ -43,12 +43,12 @@ impl Window {
         Window { exemption, scope, from, until, operation: None }
     }
 
-    /// The exemption, with its cause.
+    /// The window's exemption, with the time of its cause.
     pub fn waiver(&self) -> Waiver {
         self.exemption.since(self.from)
     }
 
-    /// Whether its cause only makes members slow.
+    /// Whether the window's cause only slows members down.
     pub fn is_load(&self) -> bool {
         matches!(
             self.exemption,
@@ -56,7 +56,7 @@ impl Window {
         )
     }
 
-    /// Whether it keeps requests within its scope from being answered.
+    /// Whether the window's cause keeps requests within its scope from being answered.
     pub fn impairs(&self) -> bool {
         !matches!(self.exemption, Exemption::BitRot | Exemption::MembershipChange)
     }
@@ -84,8 +84,8 @@ pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Windo
     windows
 }
 
-/// A member is down until it is ready, which only internals show, or else until it is started; and
-/// again from the request to stop.
+/// Adds the windows in which a member is down. A window begins with the request to stop or the
+/// crash. It ends when the member is ready, or when it is started if readiness is not recorded.
 fn downtimes(
     history: &History,
     internals: Option<&Internals>,
@@ -119,7 +119,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     let mut cuts: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {
-            // The backoff goes on over cuts that overlap.
+            // TCP keeps backing off across partitions that overlap, so they count as one.
             FaultKind::Partition | FaultKind::Certificate => {
                 let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
@@ -133,7 +133,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
             FaultKind::Hang | FaultKind::Disk => (Exemption::SlowDisk, felt_until),
             FaultKind::Clock if fault.rate_ppm.is_some() => (Exemption::ClockDrift, to),
             FaultKind::BitRot => (Exemption::BitRot, to),
-            // These end a process or leave it alone.
+            // These faults either end a process, which is a downtime, or do not delay it at all.
             FaultKind::Clock | FaultKind::DiskError | FaultKind::Damage | FaultKind::CrashPoint => {
                 continue;
             }
@@ -169,14 +169,17 @@ fn instantaneous(history: &History, windows: &mut Vec<Window>) {
                 (FaultKind::HalfOpen, (Some(_), Some(_))) => {
                     add(Exemption::ConnectionLoss, link, at, REDIAL);
                 }
-                // A client that sees its connection close ends its requests, and dials again.
+                // A client that sees its connection close fails its requests at once and dials
+                // again, so nothing hangs.
                 _ => {}
             }
         }
     }
 }
 
-/// A request to move the leader counts at both of its ends, so that it has a deadline itself.
+/// Adds the windows of operators' requests. A leadership transfer gets one instantaneous window at
+/// each end, because a window over its whole duration would excuse the transfer from its own
+/// deadline.
 fn requests(history: &History, windows: &mut Vec<Window>) {
     for operation in &history.operations {
         let mut add = |exemption, from, until| {

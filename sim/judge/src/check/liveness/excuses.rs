@@ -1,5 +1,6 @@
-//! The table of excuses. Each row has one cause, returns the recorded event that shows it, and
-//! stops applying at one bound. A row applies to the rules that list its exemption.
+//! The table of excuses for a late or failed response. Each row is a function that tests for one
+//! cause. It returns the exemption with the time of the recorded event that shows the cause, and it
+//! stops applying at a fixed bound. A row applies only to the rules that list its exemption.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::check::support::replay::compactions;
 
 type Excuse = fn(&Health<'_>, &Unmet<'_>) -> Option<Waiver>;
 
-/// The first row that applies is counted.
+/// The report counts the exemption of the first row that applies.
 const EXCUSES: [Excuse; 21] = [
     impairment,
     impaired_leader,
@@ -58,8 +59,8 @@ pub(in crate::check) fn excuse(health: &Health<'_>, unmet: &Unmet<'_>) -> Option
     })
 }
 
-/// The member was not healthy for long enough. `health` knows the fault or the load, and when its
-/// effects end. None of them lasts beyond the deadline for recovery.
+/// Excuses a member that was not healthy for long enough, because of a fault or overload. This
+/// excuse never lasts beyond the deadline for recovery.
 fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let &Unmet { operation, needs, from, until, allowed, grace, .. } = unmet;
     let member = operation.member;
@@ -81,8 +82,9 @@ fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     }
 }
 
-/// etcd passes these lease requests to its leader, which first applies its whole log. So a
-/// leader that is behind after a fault fails them, although its followers already serve writes.
+/// Excuses a keep-alive or a request for a TTL while the leader is not healthy. etcd forwards these
+/// requests to the leader, which first applies its whole log. So a leader that is behind after a
+/// fault fails them, although its followers already serve writes.
 fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let &Unmet { operation, from, until, .. } = unmet;
     let is_forwarded =
@@ -95,7 +97,8 @@ fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.excuse(leader, Needs::Member, (from, until))
 }
 
-/// Whether a request went unserved that was sent when recovery was due, and ended before any fault.
+/// Whether a request failed although it was sent after the deadline for recovery, and ended before
+/// the next fault.
 pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> bool {
     let is_due = |period: &QuietPeriod| {
         health.history.recovery_deadline(period) <= operation.invoked
@@ -105,7 +108,8 @@ pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> b
         && error_of(operation).is_some_and(|text| is_unserved(&operation.call, text))
 }
 
-/// A lease was shown by a member without a working leader, which may not know that it has expired.
+/// Excuses a member without a working leader for showing an expired lease, because it may not know
+/// of the expiry.
 fn impaired_answer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Operation { member, invoked, completed, .. } = *unmet.operation;
     health
@@ -113,8 +117,9 @@ fn impaired_answer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         .filter(|_| unmet.rule == Rule::ExpiredLate)
 }
 
-/// After a round for the watchers that are behind, etcd rests for as long as that round took. So a
-/// fault that has frozen such a round delays a watch from a past revision for its length again.
+/// Excuses a watch from a past revision after a pause or a hung disk. After etcd has synced the
+/// watchers that are behind, it sleeps for as long as the sync took. So a fault that froze a sync
+/// delays those watchers once more by its own length.
 fn resting_watchers(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let &Unmet { operation, from, until, allowed, .. } = unmet;
     if !matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0) {
@@ -131,8 +136,8 @@ fn resting_watchers(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.excuse(operation.member, Needs::Member, (frozen.from, frozen.to))
 }
 
-/// The client lost its connection while the request was open, and may not have been told. The
-/// requests that it sent on that connection later break off at the same instant.
+/// Excuses a request whose client lost its connection while the request was open, perhaps without
+/// noticing. Later requests on the same connection fail at the same instant, and are excused too.
 fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, until, .. } = *unmet;
     let ended = health
@@ -147,13 +152,14 @@ fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     ended.map(Window::waiver).or_else(dead)
 }
 
-/// A watch joined a shared stream that had died since its last response.
+/// Excuses a watch that joined a shared stream which had died since its last response.
 fn dead_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.dead_stream(unmet.operation)
 }
 
-/// A watch was sent while its member was down. TCP doubles its wait between attempts to connect, so
-/// the next one may come as long after the start as the member was down, and a second more.
+/// Excuses a watch that was sent while its member was down. TCP doubles its wait between attempts
+/// to connect. So after the member has started, the next attempt may take as long as the downtime
+/// plus a second.
 fn slow_redial(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, allowed, .. } = *unmet;
     let down = health.disconnection(operation).filter(|window| window.from <= from)?;
@@ -162,8 +168,8 @@ fn slow_redial(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         .then_some(down.waiver())
 }
 
-/// A request failed before any client had reached the process. Clients wait before they dial again,
-/// and its flags may keep them out.
+/// Excuses a connection error before any client has reached the process. Clients back off before
+/// they dial again, and the process's flags may keep them out.
 fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
     let has_failed = unmet.allowed.is_none() && has_error(unmet, Meaning::Connection);
@@ -176,7 +182,7 @@ fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     (!is_reached).then_some(Exemption::Starting.since(process.started))
 }
 
-/// The client gave up sooner than a healthy member has to answer.
+/// Excuses a timeout if the client gave up sooner than a healthy member has to answer.
 fn impatient_client(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
     let bounds = &health.bounds;
@@ -186,7 +192,7 @@ fn impatient_client(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         Call::LeaseKeepAlive { id } if is_alive(health.history, id, operation) => {
             bounds.lease_removal().max(bounds.election()) + bounds.connection_busy()
         }
-        // The renewal of an expired lease waits until that is revoked.
+        // The renewal of an expired lease waits until the lease is revoked.
         Call::LeaseKeepAlive { .. } => bounds.round(),
         _ => bounds.patience(&operation.call).max(bounds.election()) + bounds.connection_busy(),
     };
@@ -215,14 +221,14 @@ fn is_alive(history: &History, id: i64, operation: &Operation) -> bool {
     })
 }
 
-/// The clients were short of processor time while they waited.
+/// Excuses a timeout if detsim's clients were short of processor time while they waited.
 fn busy_harness(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let mut busy = health.history.harness_busy.iter();
     let (since, _) = busy.find(|(from, until)| *from <= unmet.until && unmet.from <= *until)?;
     has_given_up(health.history, unmet.operation).then_some(BusyHarness.since(*since))
 }
 
-/// The watch is late, or has timed out, on a stream that is read slowly.
+/// Excuses a watch that is late or has timed out, if its client reads the stream slowly.
 fn slow_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let is_late = unmet.allowed.is_some() || has_given_up(health.history, unmet.operation);
     slow_reader(health, unmet.operation).filter(|_| is_late)
@@ -234,7 +240,7 @@ pub(in crate::check) fn slow_reader(health: &Health<'_>, operation: &Operation) 
     health.grant(SlowReader, operation.invoked).filter(|_| is_slow)
 }
 
-/// A watch of the same stream waited for a revision that no client had been told of.
+/// Excuses a watch if a watch on the same stream starts at a revision that no client had seen yet.
 fn future_revision(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let newest = health.acknowledged().by(unmet.from);
     let is_ahead =
@@ -242,7 +248,8 @@ fn future_revision(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     is_ahead.then_some(FutureRevision.since(unmet.operation.invoked))
 }
 
-/// Raft may have dropped a membership change for another within an election timeout of it.
+/// Excuses a membership change if another one was requested within an election timeout of it. Raft
+/// drops a change while another is pending.
 pub(in crate::check) fn competing_change(
     health: &Health<'_>,
     operation: &Operation,
@@ -256,8 +263,8 @@ pub(in crate::check) fn competing_change(
         .find(|it| it.exemption == MembershipChange && call.is_membership_change())
 }
 
-/// A membership change was sent to a member that was not healthy. Only its client ends such a call
-/// if its proposal is lost.
+/// Excuses a membership change that was sent to a member that was not healthy. If its proposal is
+/// lost, the call hangs until its client gives up.
 fn lost_change(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, allowed, .. } = *unmet;
     let is_due = |period: &QuietPeriod| health.history.recovery_deadline(period) <= from;
@@ -269,8 +276,9 @@ fn lost_change(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     health.postponement(operation, allowed?, until).map(|_| MembershipChange.since(from))
 }
 
-/// The leadership was to go to a member that did not reliably follow the leader. Raft then gives
-/// up, but etcd waits for as long as its client does. detcd answers.
+/// Excuses a leadership transfer that failed, or that hangs because its target did not reliably
+/// follow the leader. Raft then aborts the transfer, but etcd keeps the call open until its client
+/// gives up. detcd must respond.
 fn aborted_transfer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Operation { call: Call::MoveLeader { target }, invoked, .. } = *unmet.operation else {
         return None;
@@ -285,7 +293,8 @@ fn aborted_transfer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     (span.term.is_err() || invoked < span.reliable_since).then_some(waiver)
 }
 
-/// A proposal timed out, and its member had installed a snapshot within a round of it.
+/// Excuses a proposal that timed out, if its member installed a snapshot within a raft round of it.
+/// The snapshot may contain the proposal's entry, which the member then never applies.
 fn overtaken_proposal(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Operation { ref call, member, invoked, completed, ref outcome, .. } = *unmet.operation;
     let bounds = &health.bounds;
@@ -295,13 +304,15 @@ fn overtaken_proposal(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> 
     (lateness(unmet) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
 
-/// An answer was late by no more than a narrow `usual` link or disk takes to carry the run's data.
+/// Excuses a response that was late by no more than a slow `usual` link or disk takes to carry the
+/// run's data.
 fn slow_hardware(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, .. } = *unmet;
     if unmet.rule != Rule::Hangs || health.bounds.carrying.is_zero() {
         return None;
     }
-    // A backlog counts only the answers that have arrived.
+    // A backlog counts only the responses that have arrived, so it misses a large response that is
+    // still on its way.
     let may_be_arriving = operation.reply().is_none()
         && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
     let backlog = health.backlogs().iter().find(|(began, ended)| *began <= until && from <= *ended);
@@ -312,7 +323,7 @@ fn slow_hardware(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         .then_some(SlowHardware.since(since))
 }
 
-/// A write was refused for lack of space, and the run's puts may have filled the quota.
+/// Excuses a write that was refused for lack of space, if the run's puts may have filled the quota.
 fn full_database(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
     let is_full = error_of(operation) == Some(NO_SPACE)
@@ -320,8 +331,8 @@ fn full_database(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     is_full.then_some(Quota.since(operation.invoked))
 }
 
-/// The member had as many calls open as it allows. Our clients take its refusal of another for that
-/// of a connection.
+/// Excuses a connection error while the member had as many calls open as it allows. detsim's
+/// clients report a refused stream as a refused connection.
 fn stream_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let own = Scope::Member(unmet.operation.member);
     let mut full = health.full_streams().iter().filter(|window| window.scope == own);
@@ -329,7 +340,8 @@ fn stream_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     has_error(unmet, Meaning::Connection).then_some(StreamLimit.since(window.from))
 }
 
-/// A watch has waited no longer than etcd may take to pick it among those that are open.
+/// Excuses a late watch if the member has more watches than it syncs at once, for as long as etcd
+/// may take to pick this watch.
 fn watcher_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, from, until, .. } = *unmet;
     let watches =
@@ -340,7 +352,8 @@ fn watcher_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         .then_some(WatcherLimit.since(from))
 }
 
-/// An observer's stream ended, and a compaction may have passed the revision at which it began.
+/// Excuses an election observer whose stream ended, if a compaction may have passed the revision at
+/// which the observer began.
 fn compacted_observer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
     let Unmet { operation, .. } = unmet;
     let is_observer = matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }));

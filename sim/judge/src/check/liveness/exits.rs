@@ -9,7 +9,7 @@ use detsim_spec::exits::exemption;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 
-/// Checks every exit.
+/// Checks every exit of a member's process. The checker `app` checks the exits of applications.
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
     let mut report = Report::new(Checker::Process);
     let started = history.facts().processes.uptimes.len();

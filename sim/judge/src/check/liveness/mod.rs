@@ -1,7 +1,7 @@
-//! Checkers of progress: members answer in time, recover after faults, and keep running.
+//! Checkers of progress: members respond in time, recover after faults, and keep running.
 //!
-//! A checker only lists the obligations that members have not met, such as an answer that came
-//! late. [`check`] is the one place that decides whether they were owed.
+//! A checker only lists the obligations that members have not met, such as a response that came
+//! late. [`check`] is the one place that decides whether a fault or overload excuses them.
 
 mod excuses;
 pub(super) mod exits;
@@ -23,23 +23,23 @@ use crate::check::health::Needs;
 use crate::check::report::Evidence;
 use crate::check::{Health, Report};
 
-/// Something that a member owed a client, and did not deliver.
+/// Something that a member had to deliver to a client, and did not deliver in time.
 pub(super) struct Unmet<'a> {
     /// The rule that is violated unless there is an excuse.
     pub rule: Rule,
     pub operation: &'a Operation,
-    /// What has to work for the member to meet it.
+    /// The parts of the cluster that must work for the member to deliver.
     pub needs: Needs,
-    /// Since when it was owed.
+    /// When the client began to wait.
     pub from: Time,
-    /// When it was met after all, or the client got an error or stopped waiting.
+    /// When the wait ended: the member delivered after all, or the client got an error or gave up.
     pub until: Time,
     /// How long a healthy member may take. `None` if the request has failed, which needs a cause
     /// however soon it happens.
     pub allowed: Option<Duration>,
-    /// How long it may take beyond the deadline for recovery.
+    /// The extra time that the member may take beyond the deadline for recovery.
     pub grace: Duration,
-    /// What happened, as a predicate for the operation.
+    /// What happened, as the rest of a sentence that begins with the operation and its member.
     pub fact: String,
 }
 
@@ -50,8 +50,8 @@ impl Unmet<'_> {
     }
 }
 
-/// Reports each obligation that nothing excuses, once for a rule and an operation. Counts each
-/// excuse.
+/// Reports each obligation that has no excuse, at most once for each rule and operation. Counts the
+/// exemptions of the others.
 pub(super) fn check<'a>(
     obligations: impl IntoIterator<Item = Unmet<'a>>,
     health: &Health<'_>,

@@ -16,7 +16,7 @@ use detsim_spec::model::Span;
 use detsim_spec::outcomes::{had_no_effect, is_no_space_error};
 use detsim_spec::requests::{deletions, puts};
 
-/// What etcd's quota charges for a put beyond its key and value (`kvOverhead`), in bytes.
+/// The bytes that etcd's quota charges for a put beyond its key and value (`kvOverhead`).
 const PUT_OVERHEAD: u64 = 256;
 
 /// The database bytes taken by actual and possible puts.
@@ -73,7 +73,8 @@ fn largest_refused(history: &History, operation: &Operation) -> u64 {
     largest
 }
 
-/// The smallest quota of the processes so far. An alarm outlasts the process that raised it.
+/// The smallest quota of any process started before `at`. Earlier processes count, because an alarm
+/// outlasts the process that raised it.
 fn quota_by(history: &History, at: Time) -> u64 {
     let started = history.processes.iter().filter(|it| it.started < at);
     started.map(|it| it.settings.quota_bytes).min().unwrap_or(history.settings.quota_bytes)
@@ -143,7 +144,8 @@ fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
     history.operations.iter().filter(|it| it.reply().is_some())
 }
 
-/// When the space freed by the last compaction counts as reclaimed, and that compaction's revision.
+/// When the space freed by the last physical compaction was reclaimed on every member, and the
+/// revision of that compaction.
 fn made(history: &History, internals: &Internals) -> Option<(Time, i64)> {
     let compactions = answered(history).rev().filter_map(|operation| match operation.call {
         Call::Compact { revision, physical: true } => Some((operation.completed, revision)),

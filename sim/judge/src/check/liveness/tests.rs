@@ -1,5 +1,5 @@
-//! The excuses that only real servers and real time need. Each must be counted, be necessary, and
-//! end at its bound. `scenarios/exemptions` does the same for the others.
+//! Tests the excuses that only real servers and real time need. Each excuse must be counted, be
+//! necessary, and end at its bound. `scenarios/exemptions` does the same for the other excuses.
 
 use detsim_record::{
     Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, FaultKind, MemberIndex,

@@ -1,5 +1,6 @@
-//! What a forced new cluster may lose with `option forced-loss`. It must keep the entries that its
-//! member's WAL records as committed, and so all that was answered before a later entry existed.
+//! Handles the entries that `--force-new-cluster` may lose under `option forced-loss`. The new
+//! cluster must keep the entries that its member's WAL records as committed. So it must keep every
+//! write that was acknowledged before a later entry existed.
 
 use std::ops::RangeInclusive;
 
@@ -8,7 +9,7 @@ use detsim_record::{History, Internals, Time};
 
 /// A run in which `--force-new-cluster` may have discarded committed entries, or reused a term.
 pub(in crate::check) struct Forced {
-    /// From then on, its log and its terms are not those of one cluster.
+    /// The time from which the run's log and terms no longer belong to one cluster.
     pub since: Time,
     at_risk: Option<RangeInclusive<Time>>,
 }
@@ -21,8 +22,9 @@ impl Forced {
         Some(Forced { since, at_risk })
     }
 
-    /// Takes the responses and events that may reflect lost entries out of a store's effects. Those
-    /// writes may then have taken effect or not. That they were answered in time stays true.
+    /// Removes from a store's effects the responses and events that may reflect lost entries, so
+    /// that those writes have unknown outcomes. The store's calls keep them, because the responses
+    /// still came in time.
     pub(super) fn apply(&self, store: &mut Store<'_>) {
         let history = store.effects_mut().history.to_mut();
         let is_at_risk = |sent: Time, answered: Time| {
@@ -44,7 +46,8 @@ impl Forced {
     }
 }
 
-/// From when the first entry existed that may be lost, until the cluster was forced.
+/// The period from the creation of the first entry that may be lost, until the start with
+/// `--force-new-cluster`.
 fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
     let (forced, commit) = history.forced_commit?;
     let applied = internals.committed.iter().filter(|it| it.index > commit).map(|it| it.at);
@@ -52,8 +55,9 @@ fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclu
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)
 }
 
-/// When a member was forced that then led a term again, which another member had led while it was
-/// away. Raft's guarantees hold within each of the two clusters, but not between them.
+/// When a member started with `--force-new-cluster`, if it then led a term that another member had
+/// already led while it was away. Raft's guarantees hold within each of the two clusters, but not
+/// between them.
 fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
     let mut forced = history.facts().processes.forced();
     let reusing = forced.find(|up| {
@@ -67,8 +71,8 @@ fn reused_term(history: &History, internals: &Internals) -> Option<Time> {
     reusing.map(|up| up.from)
 }
 
-/// What stays true of the members although their log was rewritten: terms, roles and leaders. It is
-/// as much as a real server shows whose WAL cannot be read.
+/// The internals that stay true although the log was rewritten: terms, roles and leaders. This is
+/// as much as is known of a real server whose WAL cannot be read.
 pub(super) fn without_log(internals: &Internals) -> Internals {
     let installs = internals.installs.iter().copied().chain(internals.loads()).collect();
     Internals {

@@ -8,7 +8,7 @@ use detsim_spec::outcomes::{Completion, completion};
 use super::Store;
 use super::view::blank;
 
-/// Makes a store's effects what they would be if every process had the model's limits.
+/// Rewrites a store's effects as if every process had the model's limits.
 pub(super) fn unify(store: &mut Store<'_>) {
     let history = &store.effects().history;
     for operation in
@@ -19,7 +19,8 @@ pub(super) fn unify(store: &mut Store<'_>) {
     }
 }
 
-/// What the model gets in place of an operation that its process has answered by its own limit.
+/// The replacement for an operation whose outcome followed from its process's own limit. `None` if
+/// the operation needs no replacement.
 fn translated(history: &History, operation: &Operation) -> Option<Operation> {
     let own = || history.process_of(operation).map(|it| &it.settings);
     match (&operation.call, completion(operation)) {
@@ -43,8 +44,8 @@ fn translated(history: &History, operation: &Operation) -> Option<Operation> {
     }
 }
 
-/// Whether a process may know a lease by this TTL. Each raises it to its own minimum, when it
-/// applies the grant and when it starts.
+/// Whether a process may report `known_s` as the TTL of a lease that was granted with `granted_s`.
+/// Each process raises a TTL to its own minimum, when it applies the grant and when it starts.
 pub(in crate::check) fn may_have_ttl(history: &History, granted_s: i64, known_s: i64) -> bool {
     let mut minima = history.processes.iter().map(|it| it.settings.lease_ttl_min_s);
     known_s == granted_s || known_s > granted_s && minima.any(|it| it == known_s)

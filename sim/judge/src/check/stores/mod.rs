@@ -1,8 +1,8 @@
-//! Splits a run into stores, so that each can be judged on its own. A store has keys, leases and
-//! revisions of its own: it is a cluster between its restores, or a program that serves etcd's API.
+//! Splits a run into stores, so that each can be checked separately. A store has its own keys,
+//! leases and revisions. It is a cluster between two restores, or a program that serves etcd's API.
 //!
 //! Clusters that share a cluster ID, or a client's list of endpoints, count as one store. Clients
-//! cannot tell them apart, so whatever they contradict each other in is a finding.
+//! cannot tell such clusters apart, so any contradiction between them is a finding.
 
 mod forced;
 mod limits;
@@ -28,27 +28,32 @@ pub(in crate::check) use self::view::View;
 use super::support::concurrency;
 use crate::check::support::concurrency::requested;
 
-/// One store of a run. Operations keep their numbers, and those of other stores are blanked out.
+/// One store of a run. Operations keep their numbers, and the operations of other stores are
+/// replaced by placeholders.
 pub(in crate::check) struct Store<'a> {
-    /// What reports say after a line that is about it. It is empty for the original cluster.
+    /// The text that names this store at the end of a line of a report. Empty for the original
+    /// cluster.
     pub suffix: String,
-    /// What its clients sent and got, and what its members did.
+    /// What the store's clients sent and received, and what its members did.
     pub calls: View<'a>,
     /// See [`Store::effects`]. `None` if that is the same as `calls`.
     effects: Option<View<'a>>,
-    /// The last index of the log that it has inherited from the source of its snapshot.
+    /// The number of log entries that a restored store has inherited from the source of its
+    /// snapshot.
     pub shift: u64,
-    /// Why its initial state is unknown, if it is.
+    /// Why the store's initial state is unknown. `None` if it is known.
     pub unknown: Option<String>,
-    /// Whether `effects` lacks some of the answers in `calls`.
+    /// Whether `effects` lacks some of the responses in `calls`.
     pub is_partial: bool,
-    /// For each request that `effects` has after those of the clients, the call that caused it.
+    /// For each request that a member made for the `Lock` or `Election` service, the client's call
+    /// that caused it. `effects` has these requests after the clients' operations.
     origins: Vec<OpId>,
 }
 
 impl<'a> Store<'a> {
-    /// Its history as the model needs it. That begins with the writes which a restored cluster has
-    /// inherited, and includes those that members make for the `Lock` and `Election` services.
+    /// The store's history as the model needs it. It begins with the writes that a restored cluster
+    /// has inherited, and includes the writes that members make for the `Lock` and `Election`
+    /// services.
     pub fn effects(&self) -> &View<'a> {
         self.effects.as_ref().unwrap_or(&self.calls)
     }
@@ -57,7 +62,8 @@ impl<'a> Store<'a> {
         self.effects.get_or_insert_with(|| self.calls.clone())
     }
 
-    /// Whether one of its clients has sent an operation of `effects` to it.
+    /// Whether a client sent this operation to this store. `effects` also has inherited operations
+    /// and the members' own requests.
     pub fn has_served(&self, op: OpId) -> bool {
         let own = self.calls.history.operations.get(op.0 as usize);
         own.is_some_and(
@@ -65,7 +71,8 @@ impl<'a> Store<'a> {
         )
     }
 
-    /// Makes a report on this store fit into that on the whole run.
+    /// Adapts a report on this store for the whole run: findings cite the clients' operations
+    /// instead of the members' own requests, and each line names the store.
     pub fn translate(&self, report: &mut CheckReport) {
         let own = self.calls.history.operations.len();
         for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
@@ -74,14 +81,16 @@ impl<'a> Store<'a> {
         report.checked.iter_mut().for_each(|line| line.push_str(&self.suffix));
     }
 
-    /// The log from which a snapshot of this store stems, or why that is not known.
+    /// The log of this store, if the snapshot that the operation `saved` was taken from it. The
+    /// error says why that log is not known.
     pub fn source_log(&self, saved: OpId) -> Result<&Internals, &'static str> {
         let log = self.effects().internals.as_deref().filter(|log| !log.committed.is_empty());
         let log = log.ok_or("no raft log of its source cluster was recorded")?;
         if !log.committed.is_sorted_by(|one, next| one.cluster == next.cluster) {
             return Err("the recorded raft log mixes the entries of several clusters");
         }
-        // A cluster that a wiped member has founded is not the source of an imported snapshot.
+        // If the log does not begin with an import, a wiped member founded this cluster. It cannot
+        // be the source of an imported snapshot.
         let is_founded = !matches!(log.committed[0].command, Command::Imported(_));
         if self.calls.history.imports.contains(&saved) && is_founded {
             return Err("no cluster of the run has written the snapshot");
@@ -125,7 +134,8 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
         }
         stores.push(store);
     }
-    // A later store inherits from an earlier one as it was recorded, so these changes come last.
+    // A restored store inherits from its source as that was recorded. So the stores are modified
+    // only after all have been built.
     let undecoded = Undecoded::of(history, run.internals.as_deref());
     for store in &mut stores {
         if let Some(forced) = forced {

@@ -1,7 +1,7 @@
-//! Tells to which store a member belongs at a time, and which store has served an operation.
+//! Decides which store a member belongs to at a time, and which store has served an operation.
 //!
-//! The original cluster is store 0, and the restored ones follow in the order of their restores.
-//! After them come the clusters that have nothing to do with the original one.
+//! The original cluster is store 0, and the restored clusters follow in the order of their
+//! restores. After them come the clusters that are independent of the original one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,8 @@ impl<'a> Owners<'a> {
         self.store(member, known.max().map_or(0, |(_, generation)| generation))
     }
 
-    /// The store of a member that has come through so many restores.
+    /// The store of a member whose data has `generation`, which is 0 for the original cluster and
+    /// counts the restores.
     pub fn store(&self, member: MemberIndex, generation: usize) -> usize {
         let group =
             self.independent.iter().position(|hosts| generation == 0 && hosts.contains(&member));
@@ -88,8 +89,8 @@ pub(super) fn identity(operation: &Operation) -> Option<u64> {
     Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
 
-/// The groups of hosts that nothing connects with the first member, or with each other: neither a
-/// cluster ID, nor a list of members, nor a client's list of endpoints, nor a snapshot.
+/// The groups of hosts that form independent clusters. A group shares no cluster ID, member list,
+/// client's list of endpoints or snapshot with another group or with the first member.
 fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet<MemberIndex>> {
     // An application whose calls are not decoded may have called any member.
     let is_known = history.apps.iter().all(|app| app.unread.is_none());

@@ -1,8 +1,8 @@
 //! Gives a restored cluster its initial state.
 //!
-//! The writes that precede the snapshot in the log of its source are put before the new cluster's
-//! own log and history. Later writes are rightly lost. Without both logs, the cluster begins with
-//! the snapshot's recorded content instead.
+//! The entries and writes of the source cluster, up to the snapshot, are put before the new
+//! cluster's own log and history. Later writes are lost, as they should be. If either log is
+//! unknown, the cluster begins with the snapshot's recorded content instead.
 
 use detsim_record::{
     Applied, Body, Call, Command, Committed, Header, History, Internals, Operation, Outcome, Reply,
@@ -18,7 +18,8 @@ use crate::check::support::attribution::{doubt, uses_authentication};
 use crate::check::support::concurrency::requested;
 use crate::check::support::floors::Floors;
 
-/// `source` is the store whose snapshot was restored, with the last index that the snapshot holds.
+/// Sets the initial state of a restored store. `source` is the store whose snapshot was restored,
+/// with the last index that the snapshot includes.
 pub(super) fn begin(
     history: &History,
     store: &mut Store<'_>,
@@ -106,15 +107,16 @@ fn inherit(
         old_states.map(|applied| Applied { cluster, ..*applied }).collect();
     let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
     applied.extend(own.applied.iter().map(shifted));
-    // A new member that still waits for its first snapshot has inherited nothing. It may well run
-    // on the host of a founder.
+    // A new member that still waits for its first snapshot has inherited nothing, even if it runs
+    // on the host of a restored member. Its samples are dropped.
     let samples = own.samples.iter().filter(|it| it.index > 0);
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
     let mut whole = History::clone(&store.calls.history);
     let writes = held.iter().filter_map(|entry| entry.op);
-    // Who made a write follows from the logins before it, which no entry names.
+    // The user of a write is known only from the logins before it. No entry refers to those logins,
+    // so they are inherited separately.
     let last = writes.clone().map(|op| history.operation(op).invoked).max();
     let is_login = |operation: &&Operation| {
         matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
@@ -138,8 +140,9 @@ fn inherit(
     Ok(())
 }
 
-/// Only the calls of the lock and election services explain what members wrote for them, and a WAL
-/// does not tell which of those calls a snapshot holds. So each earlier one may have taken effect.
+/// Inherits the calls of the lock and election services from before the snapshot, each with an
+/// unknown outcome. These calls are needed to explain the members' own writes, and a WAL does not
+/// show which of them the snapshot includes.
 fn add_service_calls(whole: &mut History, source: &History, restored: &Restored) {
     let saved = source.operation(restored.saved);
     let earlier = source.operations.iter().filter(|it| !saved.precedes(it));

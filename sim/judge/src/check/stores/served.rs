@@ -1,4 +1,4 @@
-//! The stores that are programs: applications that serve etcd's API to other applications.
+//! The stores that are not clusters: applications that serve etcd's API to other applications.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -8,18 +8,20 @@ use detsim_record::{App, History, MemberIndex, OpId, Operation, Time};
 use super::owners::identity;
 use super::view::end_calls;
 
-/// A proxy, or a store with data of its own, such as kine.
+/// A proxy, or a server with its own data, such as kine.
 pub(in crate::check) struct Served<'a> {
     pub host: MemberIndex,
-    /// The calls between all applications, until the data of its cluster was replaced.
+    /// The calls between all applications. For a proxy, they end when its cluster's data is
+    /// replaced.
     pub calls: Cow<'a, History>,
-    /// Whether it has answered after that.
+    /// Whether the proxy sent responses after its cluster's data was replaced.
     pub has_later_answers: bool,
-    /// When it first started.
+    /// When the program first started.
     pub began: Time,
-    /// For a proxy, the number of the cluster for which it answers.
+    /// For a proxy, the number of the cluster behind it.
     pub cluster: Option<usize>,
-    /// The application that calls the members for it: itself, or the last in a chain of proxies.
+    /// The application that passes this program's calls on to the members: the program itself, or
+    /// the last in a chain of proxies.
     pub forwarder: Option<&'a App>,
 }
 
@@ -36,7 +38,7 @@ impl<'a> Served<'a> {
         let chain = std::iter::successors(history.app_on(host), next);
         let forwarder = chain.take(history.apps.len()).find(|app| !app.clients.is_empty());
         let mut own = calls.operations.iter().filter(|call| call.member == host);
-        // A proxy gives the cluster's ID, or else it gives none and calls the members.
+        // A proxy either reports the cluster's ID, or reports no ID and calls the members.
         let given = BTreeSet::from_iter(own.clone().filter_map(identity));
         let is_proxy = given.is_empty() && forwarder.is_some()
             || history.operations.iter().filter_map(identity).any(|id| given.contains(&id));
@@ -54,13 +56,14 @@ impl<'a> Served<'a> {
         Served { host, calls, has_later_answers, began, cluster, forwarder }
     }
 
-    /// The calls that were sent to it.
+    /// The calls that were sent to this program.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.calls.operations.iter().filter(|call| call.member == self.host)
     }
 }
 
-/// The newest of the run's clusters at a time, and when its data was next replaced.
+/// The number of the run's newest cluster at `since`, and when that cluster's data was next
+/// replaced.
 fn cluster_since(history: &History, since: Time) -> (usize, Time) {
     let restores = history.restored.iter().filter_map(|it| Some(it.entered.first()?.1));
     let losses = history

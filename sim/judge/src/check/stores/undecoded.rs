@@ -5,7 +5,7 @@ use detsim_record::{Command, Committed, History, Internals, Time, words};
 
 /// The calls that were not decoded.
 pub(in crate::check) struct Undecoded {
-    /// When the first of them may have taken effect; `Time::NEVER` if none has.
+    /// When the first undecoded call may have taken effect; `Time::NEVER` if none has.
     pub effective: Time,
     /// What cannot be checked.
     pub what: String,

@@ -1,4 +1,5 @@
-//! A history with the internals that belong to it, and the parts that can be cut out of both.
+//! A history together with its internals, and ways to restrict both to one store or to an earlier
+//! end.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ impl<'a> View<'a> {
         View::of(&self.history, self.internals.as_deref())
     }
 
-    /// The run as if it had ended just before a time.
+    /// The run as if it had ended just before `end`.
     pub fn before(&self, end: Time) -> View<'a> {
         let mut history = end_calls(&self.history, end);
         history.restored.retain(|it| it.entered.iter().any(|(_, at)| *at < end));
@@ -46,7 +47,7 @@ impl<'a> View<'a> {
         View::owned(history, internals)
     }
 
-    /// What one store has served and done.
+    /// The operations that one store has served, and the internals of its members.
     pub(super) fn of_store(&self, owners: &Owners<'_>, number: usize) -> View<'a> {
         let all = &*self.history;
         let is_member = |member, at| owners.member(member, at) == number;
@@ -82,7 +83,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// The internals with only those observations of members that pass a test of member and time.
+/// The internals with only those observations whose member and time satisfy `is_kept`.
 fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) -> Internals {
     let mut kept = all.clone();
     kept.applied.retain(|it| is_kept(it.member, it.at));
@@ -99,15 +100,16 @@ fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) ->
     kept
 }
 
-/// Replaces an operation with one that no checker looks at. It takes no time, or a watch that has
-/// ended with a restore would be a call that hung.
+/// Replaces an operation with a placeholder that no checker looks at. The placeholder takes no
+/// time, because otherwise a watch that ended with a restore would look like a call that hung.
 pub(super) fn blank(operation: &mut Operation) {
     operation.call = Call::Status;
     operation.completed = operation.invoked;
     operation.outcome = Some(Outcome::Fail(ELSEWHERE.to_owned()));
 }
 
-/// A history in which no call gets a response from a time on. Operations keep their numbers.
+/// A copy of the history in which no call gets a response at or after `end`. Operations keep their
+/// numbers.
 pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
     let mut history = history.clone();
     for operation in history.operations.iter_mut().filter(|it| end <= it.completed) {

@@ -19,11 +19,12 @@ use super::concurrency;
 use super::replay::Replay;
 use crate::check::stores::{Owners, origin};
 
-/// The oldest release whose permission checks were compared with the model. Earlier ones may make
-/// others.
+/// The oldest release whose permission checks were compared with the model. Earlier releases may
+/// check permissions differently.
 const MODELLED_PERMISSIONS: Release = Release { minor: 6, patch: 18 };
 
-/// Gives entries the operations that the world could not, and tells expiries from revocations.
+/// Links log entries to the operations that proposed them, where the world could not record that
+/// link. A revocation that no client requested becomes an expiry.
 pub fn attribute_entries(history: &History, internals: &mut Internals) {
     if !internals.is_inferred && history.apps.is_empty() {
         return;
@@ -67,7 +68,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
     }
 }
 
-/// Whether the world cannot tell which entry is an operation's.
+/// Whether the world cannot record which log entry belongs to the operation.
 pub(in crate::check) fn is_unattributed(
     history: &History,
     internals: &Internals,
@@ -76,7 +77,8 @@ pub(in crate::check) fn is_unattributed(
     internals.is_inferred || history.app_of(operation.client).is_some()
 }
 
-/// Why entries that were matched by content may contradict a correct history, if they may.
+/// Why entries that were matched by content may contradict a correct history. `None` if the
+/// matching can be trusted.
 pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
     let is_old =
@@ -124,23 +126,24 @@ pub(in crate::check) fn is_same_request(logged: &Call, requested: &Call) -> bool
     }
 }
 
-/// Whether a request's entry shows the request.
+/// Whether a request gets a log entry from which the request can be recognized.
 fn is_logged(call: &Call) -> bool {
     call.is_mutation()
         || matches!(call, Call::AlarmRaise(_) | Call::AlarmDisarm(_))
         || matches!(call, Call::Auth(it) if !it.is_read())
 }
 
-/// What equal requests have in common. A saturated cluster has thousands of puts in flight.
+/// A key that equal requests share, so that matching need not scan all requests. A saturated
+/// cluster has thousands of puts in flight.
 fn bucket(call: &Call) -> Option<Blob> {
     if let Call::Put(put) = call { Some(put.value.clone()) } else { None }
 }
 
-/// One cluster's log, partly applied.
+/// The state of the matching of one cluster's log.
 struct Matching<'a> {
     replay: Replay<'a>,
     model: Model,
-    /// Entries may be denied permission.
+    /// Whether authentication may be enabled, so that entries may be denied permission.
     is_guarded: bool,
     /// The operations that have been invoked and have no entry yet, by `bucket` and invocation.
     free: BTreeMap<Option<Blob>, Vec<&'a Operation>>,
@@ -166,7 +169,7 @@ impl Matching<'_> {
         }
     }
 
-    /// Applies an entry, and takes the operation that explains it best, if any does.
+    /// Applies an entry, and matches it with the free operation that explains it best, if any does.
     fn apply(&mut self, entry: &Committed) -> Option<OpId> {
         let mark = self.model.mark();
         let succeeds = match &entry.command {
@@ -186,7 +189,8 @@ impl Matching<'_> {
             .enumerate()
             .filter(|(_, it)| is_same_request(call, &it.call));
         let rank = |(at, it): (usize, &&Operation)| {
-            // A grant that leaves the ID to the server can still take an entry with any ID.
+            // Prefer a grant that names this ID, because a grant that lets the server choose can
+            // still match an entry with any ID.
             let is_open = it.call != *call && !matches!(call, Call::Auth(_));
             Some((
                 self.rank(it, entry, call, result.as_ref().ok_or(succeeds))?,
@@ -207,8 +211,9 @@ impl Matching<'_> {
         Some(operation.id)
     }
 
-    /// How well an operation's outcome fits its entry's result: 0 is best, `None` not at all. Of
-    /// an entry that the model has not executed, `result` only tells whether it succeeds.
+    /// How well an operation's outcome matches its entry's result: 0 is best, and `None` means no
+    /// match. If the model has not executed the entry, `result` is an error that says whether the
+    /// entry succeeds.
     fn rank(
         &self,
         operation: &Operation,
@@ -230,8 +235,9 @@ impl Matching<'_> {
         }
     }
 
-    /// Gives an entry that no outcome fits to any equal request, so that the finding names that.
-    /// Servers revoke leases, compact and raise alarms themselves, so those may well have none.
+    /// Links an entry that matches no outcome to any equal request, so that the finding can cite
+    /// that request. Servers revoke leases, compact and raise alarms by themselves, so such entries
+    /// may have no request.
     fn settle(&mut self, entry: &mut Committed) {
         let Command::Client(call) = &entry.command else { return };
         let is_of_clients = matches!(

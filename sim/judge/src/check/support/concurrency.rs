@@ -11,8 +11,8 @@ use detsim_record::{
 };
 use detsim_spec::requests::puts;
 
-/// Adds the members' requests after a history's own operations, and gives them their log entries.
-/// Returns the client's operation behind each added one.
+/// Adds the members' requests after the history's own operations, and links them to their log
+/// entries. Returns the client's operation that caused each added request.
 pub(in crate::check) fn expand(
     history: &mut History,
     internals: Option<&mut Internals>,
@@ -36,8 +36,9 @@ pub(in crate::check) fn expand(
     origins
 }
 
-/// Gives each added write the entry that holds it. The entry of a withdrawal belongs to no
-/// client, who has gone by then. Entries without a match stay as they are, and are findings.
+/// Links each added write to its log entry. When a client stops waiting, its member withdraws the
+/// contender's key, and that entry has no client. An entry without a match stays unlinked, and
+/// becomes a finding.
 fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mut Internals>) {
     let mut by_key: BTreeMap<Blob, Vec<(&mut Operation, &OpId)>> = BTreeMap::new();
     for (operation, origin) in added.iter_mut().zip(origins) {
@@ -45,7 +46,8 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
             by_key.entry(key).or_default().push((operation, origin));
         }
     }
-    // A withdrawal looks like a resignation, and must not take the place of one that is logged.
+    // Link the entries with a client first. A withdrawal looks like a resignation, and must not
+    // take the request that belongs to a logged resignation.
     let entries = internals.into_iter().flat_map(|it| &mut it.committed);
     let (owned, withdrawals): (Vec<_>, Vec<_>) = entries.partition(|it| it.op.is_some());
     for entry in owned.into_iter().chain(withdrawals) {
@@ -59,7 +61,8 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
                     && fits(logged, &operation.call)
             })
         };
-        // A request for any create revision can still take a later entry.
+        // Prefer an exact match, because a request for any create revision can still match a later
+        // entry.
         if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
             let (operation, _) = free.remove(found);
             (operation.call, entry.op) = (logged.clone(), Some(operation.id));
@@ -84,7 +87,7 @@ fn contended(call: &Call) -> Option<&Blob> {
     }
 }
 
-/// For each key that a service may create: who has tried to, and when.
+/// For each contender's key, the clients that have tried to create it, and when.
 pub(in crate::check) struct Entrants(BTreeMap<Blob, Vec<(ClientId, Time)>>);
 
 impl Entrants {
@@ -182,7 +185,8 @@ fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp
     Call::Txn(Box::new(Txn { compare: vec![compare], success, failure }))
 }
 
-/// Whether a logged request is this one, or this one for a particular create revision.
+/// Whether a logged request equals `call`, or is `call` with a particular create revision in place
+/// of any.
 fn is_instance(logged: &Call, call: &Call) -> bool {
     if let (Call::DeleteRange(delete), Call::Txn(_)) = (logged, call) {
         // etcd withdraws from a lock without a condition, which has the same effect.

@@ -1,5 +1,5 @@
-//! What each process has already told its clients. Its later answers cannot come from an older
-//! state.
+//! Computes floors: the newest state that each process has already shown to its clients. The
+//! process's later responses cannot come from an older state.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ pub(in crate::check) struct Floor {
     pub compact_revision: i64,
     pub commit_index: u64,
     pub applied_index: u64,
-    /// It has applied all that was acknowledged before this moment.
+    /// The process has applied everything that was acknowledged before this moment.
     pub current_at: Moment,
 }
 
 /// The floors of all processes.
 pub(in crate::check) struct Floors<'a> {
     history: &'a History,
-    /// By member and start of its process, the floor from each moment on.
+    /// For each member and start time of its process, the floor from each moment on.
     all: BTreeMap<(MemberIndex, Time), Vec<(Moment, Floor)>>,
 }
 
@@ -44,7 +44,8 @@ impl<'a> Floors<'a> {
         Floors { history, all }
     }
 
-    /// The floor of the process that served an operation, when that was invoked.
+    /// The floor of the process that served an operation, at the time of the operation's
+    /// invocation.
     pub fn before(&self, operation: &Operation) -> Floor {
         let since = self.history.facts().processes.serving(operation);
         let floors = since.and_then(|since| self.all.get(&(operation.member, since)));

@@ -9,8 +9,8 @@ use super::concurrency::{oldest, requested};
 use super::replay::Replay;
 use crate::check::stores::{self, View};
 
-/// Whether a `Lock` call succeeded when its turn had come, but with a key that had been deleted and
-/// created again while it waited.
+/// Whether a `Lock` call succeeded once the contenders before its original key were gone, although
+/// its key had been deleted and created again while it waited.
 pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Operation) -> bool {
     let run = View::of(history, Some(log));
     stores::split(&run, None).iter().filter(|store| store.has_served(lock.id)).any(|store| {
@@ -26,7 +26,8 @@ fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
     };
     let (key, first) = (contender.key(), Call::Range(oldest(&contender.name)));
     let (mut model, mut replay) = (Model::of(history), Replay::new(history, log));
-    // Calls with one lease have equal entries, so this is the earliest place that it can have had.
+    // The create revision of the call's original key. Calls with the same lease have equal entries,
+    // so this is the earliest revision that the key can have had.
     let mut place = None;
     log.committed.iter().any(|entry| {
         replay.apply(&mut model, entry);

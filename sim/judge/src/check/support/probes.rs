@@ -1,12 +1,12 @@
-//! Reads what the answers of `/health` and `/readyz` say about alarms.
+//! Parses what the responses of `/health` and `/readyz` say about alarms.
 
 use detsim_record::{Alarm, Call, Operation, Outcome};
 
-/// A health check that has passed, or has failed for an alarm.
+/// A health check that has passed, or has failed because of an alarm.
 pub(in crate::check) struct Probe {
-    /// The alarms that must make it fail.
+    /// The alarms that must make the health check fail, because the request does not exclude them.
     pub heeded: Vec<Alarm>,
-    /// The alarm for which it has failed.
+    /// The alarm that the response gives as the reason for failing.
     pub blamed: Option<Alarm>,
 }
 
@@ -14,7 +14,7 @@ impl Probe {
     pub fn of(operation: &Operation) -> Option<Probe> {
         let Call::Http { path } = &operation.call else { return None };
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        // Each alarm with the name that excludes it, and the words that blame it.
+        // Each alarm, with its name in `exclude=` and the text that reports it in a response.
         let checks: &[(Alarm, &str, &str)] = match path {
             "/health" => &[
                 (Alarm::NoSpace, "NOSPACE", "ALARM NOSPACE"),
@@ -36,7 +36,7 @@ impl Probe {
         })
     }
 
-    /// Whether its answer agrees with the active alarms.
+    /// Whether the response agrees with the active alarms.
     pub fn fits(&self, is_active: impl Fn(Alarm) -> bool) -> bool {
         self.blamed.map_or_else(|| !self.heeded.iter().any(|it| is_active(*it)), &is_active)
     }

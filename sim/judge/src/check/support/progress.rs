@@ -1,6 +1,6 @@
-//! Places a verified raft log in time: which entries the cluster, or one process, must have applied
-//! at a moment, and which it may have. These bounds stand in for the applied index of a real
-//! server, which is not recorded.
+//! Relates a verified raft log to time: which entries the cluster, or one process, must have
+//! applied at a moment, and which it may have applied. These bounds replace the applied index of a
+//! real server, which is not recorded.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Relea
 
 use detsim_spec::model::Change;
 
-/// Before this release, a lone voter applies an entry while it writes it.
+/// Before this release, the only voter of a cluster applies an entry while it is still writing it.
 const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };
 
-/// How many applications of entries are searched for the last one of a member.
+/// How many records of applied entries are searched backwards for a member's last one.
 const LOOK_BACK: usize = 100;
 
 /// What an entry has done in the model.
@@ -19,12 +19,12 @@ const LOOK_BACK: usize = 100;
 pub(in crate::check) struct Effect {
     /// The revision afterwards.
     pub revision: i64,
-    /// It is about keys or leases, and has succeeded.
+    /// Whether the entry is about keys or leases, and has succeeded.
     pub has_succeeded: bool,
 }
 
-/// One cluster's log, which all replies about keys agree with. It begins with the entries that a
-/// restored cluster has inherited.
+/// One cluster's raft log, which all replies about keys agree with. The log of a restored cluster
+/// begins with the entries that it has inherited.
 pub(in crate::check) struct Progress<'a> {
     pub history: &'a History,
     pub internals: &'a Internals,
@@ -32,13 +32,14 @@ pub(in crate::check) struct Progress<'a> {
     pub changes: &'a [Change],
     effects: &'a [Effect],
     applied_by: Vec<Time>,
-    /// By member and start of its process: times, and the index that it had reached by each.
+    /// For each member and start time of its process: pairs of a time and an index that the process
+    /// had applied by then.
     reached: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
     syncs_first: bool,
 }
 
 impl<'a> Progress<'a> {
-    /// `effects` has one element for each entry.
+    /// Computes the bounds for a log. `effects` must have one element for each entry.
     pub fn of(
         history: &'a History,
         internals: &'a Internals,
@@ -70,7 +71,7 @@ impl<'a> Progress<'a> {
         progress
     }
 
-    /// Notes how far the process had come that a member ran at the time `running`.
+    /// Records a `mark` for the process that the member ran at the time `running`.
     fn note(&mut self, member: MemberIndex, running: Time, mark: (Time, u64)) {
         self.reached.entry(self.process(member, running)).or_default().push(mark);
     }
@@ -96,8 +97,8 @@ impl<'a> Progress<'a> {
         self.internals.committed.get(index.checked_sub(1)? as usize)
     }
 
-    /// The lowest and the highest index that an operation's member can have applied last, as that
-    /// member counts them.
+    /// The lowest and the highest applied index that the operation's member can have had. Inherited
+    /// entries are not counted, because the member does not count them.
     pub fn own_indexes(&self, operation: &Operation) -> (u64, u64) {
         let own = |index: u64| index.saturating_sub(self.inherited());
         (own(self.reached(operation.member, operation)), own(self.written(operation.completed)))
@@ -119,7 +120,7 @@ impl<'a> Progress<'a> {
         self.internals.committed.partition_point(|it| it.at <= by || !self.syncs_first) as u64
     }
 
-    /// An index that a member had applied during all of an operation.
+    /// An index that a member had already applied when the operation began.
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
         let marks = self.reached.get(&self.process(member, operation.completed));
         let marks = marks.map_or(&[][..], Vec::as_slice);

@@ -12,27 +12,28 @@ impl<'a> HighestRevisions<'a> {
         HighestRevisions(returned)
     }
 
-    /// Those of all answers in a history.
+    /// Collects the revisions of all replies in a history.
     pub fn of_all(history: &'a History) -> Self {
         let all = history.operations.iter();
         Self::of(all.filter_map(|it| Some((it.revision()?, it))).collect())
     }
 
-    /// The newest revision that a client had been told of by a time.
+    /// The newest revision that any client had seen by a time.
     pub fn by(&self, at: Time) -> i64 {
         self.0[..self.0.partition_point(|it| it.1.completed <= at)]
             .last()
             .map_or(1, |it| it.0.max(1))
     }
 
-    /// When a client was first told of a revision or a later one; `Time::NEVER` if none was.
+    /// When a client first saw this revision or a later one; `Time::NEVER` if no client did.
     pub fn first(&self, revision: i64) -> Time {
         self.0
             .get(self.0.partition_point(|it| it.0 < revision))
             .map_or(Time::NEVER, |it| it.1.completed)
     }
 
-    /// The highest revision returned before `later` was invoked, and who returned it first.
+    /// The highest revision returned before `later` was invoked, and the operation that returned it
+    /// first.
     pub fn before(&self, later: &Operation) -> Option<(i64, &'a Operation)> {
         self.0[..self.0.partition_point(|(_, earlier)| earlier.precedes(later))].last().copied()
     }

@@ -1,15 +1,16 @@
 //! Replays the raft log on the sequential model of etcd, entry by entry.
 //!
-//! The log shows which alarms are active; entries that they forbid have no effect. A member may
-//! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
-//! of an unacknowledged operation is therefore assumed to have had no effect if the members'
-//! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
-//! An inferred log has no revisions: there, the model decides which entries lack permission, and
-//! the entries of failed operations have no effect.
+//! The log shows which alarms are active, and entries that an alarm forbids have no effect. A
+//! member may also refuse an entry for reasons outside the model, such as its quota or permissions.
+//! So if an operation was not acknowledged, and its entry did not change the members' revision, the
+//! replay assumes that the entry had no effect. This assumption never excuses a wrong reply. A log
+//! that was inferred from WALs has no revisions. There, the model decides which entries lack
+//! permission, and the entries of failed operations have no effect.
 //!
 //! A leader revokes expired leases as root, or without a user while authentication is off. If
 //! authentication is enabled before a revocation without a user is applied, members refuse it and
-//! the leader retries. The replay does the same, and `replicas` checks that this race was possible.
+//! the leader retries. The replay does the same, and the checker `replicas` verifies that this race
+//! was possible.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use detsim_spec::requests::takes_space;
 pub(in crate::check) struct Replay<'a> {
     history: &'a History,
     internals: &'a Internals,
-    /// By cluster and index; computed on first use.
+    /// The revision after each entry, by cluster and index. Computed on first use.
     revisions: OnceCell<BTreeMap<(u64, u64), i64>>,
     /// The active alarms.
     pub alarms: Vec<AlarmEntry>,

@@ -8,7 +8,7 @@ use detsim_spec::model::Span;
 use detsim_spec::outcomes::had_no_effect;
 use detsim_spec::requests::{Step, deletions, is_whole, puts, taken};
 
-/// A put, in the request that has it in one of its branches.
+/// A put, together with the operation that contains it in one of its branches.
 pub(crate) type Write<'a> = (&'a Operation, &'a Put);
 
 /// The puts and deletions of a history, in the order of their invocations.
@@ -18,7 +18,8 @@ pub(crate) struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Collects the writes to the keys of which some put passes a test.
+    /// Collects all deletions, and all puts to those keys that have at least one put for which
+    /// `is_wanted` holds.
     pub fn of(history: &'a History, is_wanted: fn(&Put) -> bool) -> Writes<'a> {
         let mut writes = Writes { puts: BTreeMap::new(), deletions: Vec::new() };
         for operation in &history.operations {
@@ -53,7 +54,8 @@ impl<'a> Writes<'a> {
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
                 let Some(write) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {
-                    // Members that disagree may also number their revisions differently.
+                    // Compare values and not revisions, because members that have diverged may also
+                    // number their revisions differently.
                     Some(kv)
                         if kv.value != write.1.value
                             && !range.keys_only

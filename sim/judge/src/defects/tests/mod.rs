@@ -1,4 +1,4 @@
-//! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
+//! Tests the catalog of etcd's known bugs, and that only findings with evidence are labelled.
 
 mod neighbours;
 mod traces;

@@ -1,7 +1,7 @@
-//! For each defect that sweeps accept: a wrong answer that it explains, and neighbouring ones that
-//! must fail.
+//! For each known bug that sweeps accept: a wrong response that the bug explains, and similar
+//! responses that must still fail.
 //!
-//! Long because each known defect has a test of its own here.
+//! Long because each known bug has its own test here.
 
 use detsim_record::{
     AuthCall, Blob, Body, Call, Command, ConcurrencyCall, Contender, Event, ExitCause, FaultEvent,
@@ -16,7 +16,8 @@ use crate::check::tests::script::{Script, begins, ends, follower, found_one, kv,
 use crate::check::white_box::raft::tests::elected_with;
 use crate::defects::{DEFECTS, SIGNS};
 
-/// Requires that the first script shows this defect, and that it explains none of the others.
+/// Requires that the first script shows this known bug, and that the bug explains none of the other
+/// scripts.
 #[track_caller]
 fn only_first<const N: usize>(
     defect: &str,
@@ -41,8 +42,8 @@ fn only_first<const N: usize>(
 
 #[test]
 fn every_defect_that_sweeps_accept_is_tested() {
-    // The first is tested with the queue of a lock. The second is labelled only where a scenario
-    // reproduces it, and is then never accepted.
+    // `requeued-lock` is tested with the queue of a lock. `snapshot-rename` is labelled only where
+    // a scenario reproduces it, and is then never accepted.
     let elsewhere = ["requeued-lock", "snapshot-rename"];
     let unfixed = DEFECTS.iter().filter(|it| it.releases.iter().any(|it| it.fixed.is_none()));
     for name in unfixed.filter(|it| SIGNS.iter().any(|sign| sign.0 == it.name)).map(|it| it.name) {
@@ -213,7 +214,7 @@ fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
         script(7, 10 * S + S / 2, 11 * S - 1),
     ];
     only_first("overtaken-renewal", ("3.7.5", "leases"), scripts);
-    // Without a checkpoint of its lease, only a stall of the leader holds the renewal up.
+    // Without a checkpoint of its lease, only a stall of the leader delays the renewal.
     let stalled = |member| {
         let mut script = script(8, 8 * S, 10 * S);
         script.nemesis_event(8 * S, member, &[begins(0, FaultKind::Stall, member)]);
@@ -222,7 +223,7 @@ fn an_expiry_overtakes_only_a_renewal_that_is_still_waiting() {
         script
     };
     only_first("overtaken-renewal", ("3.7.5", "leases"), [stalled(0), stalled(1)]);
-    // So does an empty entry that is applied late, unless it begins a term.
+    // An empty entry that is applied late also delays the renewal, unless that entry begins a term.
     let dropped = |term| {
         let mut script = script(8, 8 * S, 10 * S);
         script.internals.committed[1].command = Command::TermStart;

@@ -29,7 +29,7 @@ fn hang(functions: &[&str]) -> RunRecord {
     crate::judge(run, &[])
 }
 
-/// The defect for which a run was accepted.
+/// The known bug for which a run was accepted.
 #[track_caller]
 fn accepted(run: &RunRecord) -> &str {
     assert_eq!(run.verdict, Verdict::Accepted);

@@ -19,7 +19,7 @@ trait Model {
     type Call: Clone;
     type Answer: Clone + PartialEq;
 
-    /// A request that suits the state. `serial` is different for each.
+    /// Generates a request that suits the state. `serial` is different for each request.
     fn draw(&self, rng: &mut Stream, state: &Self::State, serial: u32) -> Self::Call;
 
     fn apply(&self, state: &mut Self::State, call: &Self::Call) -> Self::Answer;
@@ -142,7 +142,8 @@ fn has_order<M: Model>(model: &M, state: &M::State, left: &[&Operation<M>]) -> b
     })
 }
 
-/// Checks the histories of a model that is drawn anew for each.
+/// Compares the checkers with brute force on many histories. `draw` chooses a new model at random
+/// for each history.
 fn agree<M: Model>(name: &str, draw: impl Fn(&mut Stream) -> M) {
     let count = std::env::var("DETSIM_HISTORIES").map_or(Ok(2_000), |count| count.parse());
     let count: u64 = count.expect("DETSIM_HISTORIES is a number");
@@ -160,7 +161,7 @@ fn agree<M: Model>(name: &str, draw: impl Fn(&mut Stream) -> M) {
             let has_passed = found.iter().all(|(_, rules)| rules.is_empty());
             assert_eq!(has_passed, is_valid, "{name} {seed}: {found:?}\n{text}");
         };
-        // Long histories are beyond brute force, and are checked in addition.
+        // Brute force cannot handle long histories, so those are only required to pass.
         let length = if seed % 50 == 0 { 60 } else { rng.within(1..=9) };
         let mut run = run(&model, rng, length);
         model.observe(rng, &run.states);

@@ -1,4 +1,4 @@
-//! Writes histories of `objects` as Jepsen and Porcupine do, in a layout that is drawn at random.
+//! Writes histories of `objects` as Jepsen and Porcupine do, in a layout that is chosen at random.
 
 use detsim_kernel::seed::{Draw, Stream};
 use serde_json::{Value, json};

@@ -1,12 +1,13 @@
-//! Once faults are healed, the cluster must recover within a bound: operations on every surviving
-//! member succeed, there is a leader, the term is stable, and every survivor
-//! applies the committed entries. This holds in each quiet period of a run.
+//! Once faults are healed, the cluster must recover within a deadline: operations on every
+//! surviving member succeed, there is a leader, the term is stable, and every survivor applies the
+//! committed entries. Survivors are the voters that run with intact disks.
 //!
-//! A quiet period is one without faults. The runner ends it early once the cluster has served
-//! steadily for a while. The rules are then checked on that steady interval.
+//! These rules hold in each recovery period, which is a period without faults. The runner ends a
+//! period early once the cluster has served steadily for a while. The rules are then checked on
+//! that steady interval.
 //!
-//! Recovery is not required if the surviving members are not a connected quorum. The history then
-//! lists no survivors.
+//! Recovery is not required if the survivors are not a connected quorum. The history then lists no
+//! survivors.
 
 mod service;
 #[cfg(test)]
@@ -27,10 +28,10 @@ use crate::check::Checker;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 
-/// The rules about a quiet period as a whole.
+/// The rules about a recovery period as a whole.
 const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
 
-/// Checks what happens after healing.
+/// Checks that healthy members serve, and that the cluster recovers in each recovery period.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -80,7 +81,7 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// One quiet period.
+/// One recovery period that is being checked.
 struct Recovery<'a> {
     history: &'a History,
     period: &'a QuietPeriod,
@@ -102,7 +103,8 @@ impl Recovery<'_> {
         at <= self.period.until
     }
 
-    /// Checks a period that ended before recovery was due, by the stretch in which it was `steady`.
+    /// Checks a period that ended before the deadline for recovery. Only the `steady` interval, in
+    /// which the cluster served without errors, is checked.
     fn early(&self, steady: &Wait, internals: Option<&Internals>, report: &mut Report) {
         let Some(internals) = internals else { return };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
@@ -119,7 +121,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// Notes the survivors that nobody asked anything.
+    /// Notes as not checked the survivors that got no request after the deadline.
     fn unasked(&self, report: &mut Report) {
         let operations = self.history.own_operations();
         let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
@@ -133,8 +135,9 @@ impl Recovery<'_> {
         }
     }
 
-    /// There is a leader, and the term is stable. The leader need not be a survivor: a member with
-    /// a damaged disk is allowed to refuse to start, but may have started anyway.
+    /// Checks that there is a leader, and that the term is stable. The leader need not be a
+    /// survivor: a member with a damaged disk is allowed to refuse to start, but may have started
+    /// anyway.
     fn leadership(&self, states: &[RaftState], report: &mut Report) {
         let mut led: BTreeSet<MemberIndex> = BTreeSet::new();
         let mut has_led = false;
@@ -177,8 +180,9 @@ impl Recovery<'_> {
         }
     }
 
-    /// Every survivor has applied what another had applied one recovery bound earlier. A real
-    /// server tells its index only while it writes, so one that lags must have said so since then.
+    /// Checks that every survivor has applied what any survivor had applied one recovery time
+    /// earlier. A real server's index is known only from its status responses, so it counts as
+    /// lagging only if a recent response says so.
     fn lag(&self, internals: &Internals, report: &mut Report) {
         let QuietPeriod { until, survivors, .. } = self.period;
         let clusters =
@@ -221,7 +225,7 @@ impl Recovery<'_> {
     }
 }
 
-/// When a member was seen to have applied which index, in order.
+/// The last time up to `by` at which a member's applied index was seen, and that index.
 fn last_applied(internals: &Internals, member: MemberIndex, by: Time) -> Option<(Time, u64)> {
     let exact = internals.applied.iter().map(|it| (it.member, it.at, it.index));
     let reported = internals.statuses.iter().map(|it| (it.member, it.at, it.applied));

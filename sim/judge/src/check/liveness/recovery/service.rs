@@ -1,8 +1,9 @@
-//! An error that asserts nothing about the cluster's state needs a cause: a healthy member serves.
+//! Checks that a healthy member serves: an error that asserts nothing about the cluster's state
+//! needs a cause.
 //!
-//! Once recovery is due, no earlier fault explains a timeout, or an error of a request about keys
-//! or leases. Then even a true error, such as one about an alarm, shows that the cluster has not
-//! recovered. Other errors, such as a watch's, are judged as at any time.
+//! After the deadline for recovery, no earlier fault explains a timeout, or an error of a request
+//! about keys or leases. Then even a true error, such as one about an alarm, shows that the cluster
+//! has not recovered. Other errors, such as those of watches, are treated the same at all times.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::check::liveness::{self, Unmet, excuse, slow_reader};
 use crate::check::report::Report;
 use crate::check::support::concurrency::requested;
 
-/// Checks the outcome of every request of the harness's own clients.
+/// Checks the outcome of every request of detsim's own clients.
 pub(super) fn check(health: &Health<'_>, report: &mut Report) {
     let history = health.history;
     report.count(
@@ -39,7 +40,8 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
     liveness::check(failures, health, report);
 }
 
-/// The obligation that an operation's error leaves unmet, if that error needs a cause.
+/// The obligation that a member has missed by failing this operation. `None` if the error needs no
+/// cause.
 fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a>> {
     let Operation { ref call, invoked, completed, .. } = *operation;
     let text = error_of(operation)?;
@@ -53,7 +55,8 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a
         _ if has_given_up => Needs::Quorum,
         _ => Needs::Member,
     };
-    // A stream has worked until shortly before it broke off, unless its reader is behind.
+    // A watch stream worked until shortly before it broke off, so only a recent fault explains its
+    // error. That is not known if its client reads slowly.
     let has_worked = matches!(call, Call::Watch(_)) && slow_reader(health, operation).is_none();
     let from =
         if has_worked { invoked.max(completed.before(health.bounds.round())) } else { invoked };
@@ -70,7 +73,8 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a
     })
 }
 
-/// The report on a cluster whose faults are not recorded. Its errors are only remarked on.
+/// The report on an external cluster, whose faults are not recorded. Its errors become remarks
+/// instead of findings.
 pub(in crate::check) fn report_external(external: &External, health: &Health<'_>) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     let errors = health.history.own_operations().filter_map(|it| Some((it, error_of(it)?)));

@@ -14,7 +14,7 @@ fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))
 }
 
-/// Healed at 1 ms, due at 2 ms, over at 4 ms.
+/// A history whose faults are healed at 1 ms. Recovery is due at 2 ms, and the run ends at 4 ms.
 fn healed() -> Script {
     let mut script = Script::new();
     script.history.settings.recovery_within_ms = 1;

@@ -33,14 +33,15 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     }
 }
 
-/// Since when the followers of the operation's member have been a majority of its voters plus one,
-/// if that is long enough. `None` unless it leads several voters.
+/// Since when the operation's member has led enough followers for a majority after the addition, or
+/// why it need not accept the addition yet. `None` unless the member leads several voters.
 fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Waiver>> {
-    // An addition that succeeds changes the voters.
+    // A successful addition changes the voters, so look at the voters before it.
     let at = if operation.reply().is_some() { operation.invoked } else { operation.completed };
     let mut voters = health.voters(operation.member, at);
     let leader = *voters.first()?;
-    // Those that follow sort first, the longest first.
+    // The voters that follow the leader sort first, and among them those that have followed
+    // longest.
     voters.sort_unstable();
     let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
     // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
@@ -59,8 +60,8 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     )
 }
 
-/// Whether an operation is an update of a member, unless to URLs that it has had in all earlier
-/// lists and updates.
+/// Whether an operation may change a member's peer URLs. An update does not, if all earlier member
+/// lists and updates show that the member already has these URLs.
 fn may_change_urls(history: &History, op: OpId) -> bool {
     let (earlier, rest) = history.operations.split_at(op.0 as usize);
     let Call::MemberUpdate { id, peer_urls } = &rest[0].call else { return false };

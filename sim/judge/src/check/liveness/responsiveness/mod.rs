@@ -1,9 +1,10 @@
 //! Detects hanging requests of every kind, even while unrelated faults are active: a member must
-//! answer within its bound once it has a working leader, and has had the time to catch up.
+//! respond within its deadline once it has a working leader, and has had the time to catch up.
 //!
-//! Only internals show the leader. Without them, a request is due when recovery is. With them, a
-//! leader must also accept valid additions of members, and transfer its leadership before a
-//! graceful stop. A "too large" or "no space" error must be plausible for the data that was sent.
+//! Only internals show the leader. Without internals, a request is due at the deadline for
+//! recovery. With internals, a leader must also accept valid additions of members, and transfer its
+//! leadership before a graceful stop. A "too large" or "no space" error must be plausible for the
+//! data that was sent.
 
 mod growth;
 mod observers;

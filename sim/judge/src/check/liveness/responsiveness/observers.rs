@@ -24,7 +24,7 @@ fn observed(operation: &Operation) -> Option<(&Operation, &Blob, &[Observation])
     Some((operation, requested(operation)?.name(), all))
 }
 
-/// Checks all observers that were told anything.
+/// Checks all observers that have received at least one response.
 pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report) {
     let observers: Vec<_> = history.operations.iter().filter_map(observed).collect();
     if observers.is_empty() {

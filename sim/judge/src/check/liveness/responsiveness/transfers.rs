@@ -17,12 +17,13 @@ pub(super) fn check(
         &history.facts().processes.shutdowns
     {
         let voters = health.voters(member, requested);
-        // A kill or a power loss may have cut the shutdown short.
+        // A kill or a power loss may have interrupted the shutdown.
         let has_exited = history.exits.iter().any(|exit| exit.member == member && exit.at == ended);
         if !has_exited || voters.len() <= 1 {
             continue;
         }
-        // The states may be those of an earlier process, and of another cluster after a restore.
+        // `voters` may rest on the raft states of an earlier process, even one from before a
+        // restore. So confirm that this process led.
         let mut leaderships = health.leaderships.iter();
         let Some(led) = leaderships.find(|led| led.member == member && led.holds(requested)) else {
             continue;
@@ -60,8 +61,8 @@ pub(super) fn check(
     report.summarize(Rule::NoSuccessor, "leadership transfers before a graceful stop");
 }
 
-/// Why the transferee may be unable to take over: the leader picks the voter that has been
-/// connected longest, which may be impaired, or not have caught up.
+/// Why no voter may have been able to take over. The leader picks the voter that has been connected
+/// longest, which may have a fault or may not have caught up.
 fn obstacle(
     voters: Vec<Result<Time, Waiver>>,
     requested: Time,

@@ -1,5 +1,8 @@
-//! Checks what an error asserts. The model has the refusals of keys and leases. With a raft log,
-//! `log` and `membership` hold errors to the exact state, as `authorization` does to the users.
+//! Checks that what an error asserts can be true.
+//!
+//! The model checks refusals about keys and leases instead. With a raft log, the checkers `log` and
+//! `membership` also compare errors with the exact state, and `authorization` compares them with
+//! the users and roles.
 
 use detsim_record::{
     Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftRole, Time,
@@ -16,7 +19,7 @@ use detsim_spec::errors::{
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{INVALID_TOKEN, NO_SPACE};
 
-/// Checks an error that such a call can get.
+/// Checks the error `text`, which etcd can return for this kind of call in some state.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     let alarm = match text {
         NO_SPACE => Some(Alarm::NoSpace),
@@ -94,7 +97,8 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
     has_cause
         || known.changes.iter().any(is_raised)
         || known.snapshots().flat_map(|it| &it.alarms).any(|it| it.alarm == alarm)
-        // `replicas` decides whether a member was right to raise it.
+        // A member raised the alarm by itself. The checker `replicas` decides whether it was right
+        // to.
         || entries.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
 }
 
@@ -123,11 +127,13 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
         .process_of(operation)
         .and_then(|it| it.flag("auth-token"))
         .is_some_and(|it| it.starts_with("jwt"));
-    // A member waits until it has applied the login, and calls the token invalid when time is up.
+    // A member waits until it has applied the login that issued a token. If that wait times out,
+    // the member reports the token as invalid.
     let Operation { member, invoked, completed, .. } = *operation;
     let has_waited = completed.since(invoked) >= known.health.bounds.patience(&Call::Status)
         && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_some();
-    // etcd's token names the entry before its login, so another member may wait one entry too few.
+    // etcd's token contains the index of the entry before the login. So another member may stop
+    // waiting one entry too early.
     let is_unseen = login.member != member
         && history.process_of(operation).is_some_and(|it| it.release.is_some())
         && known.floors.before(operation).current_at <= login.completion()
@@ -151,7 +157,8 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     Ok(())
 }
 
-/// Whether a member may have installed a snapshot, which has no tokens, or had a wrong clock.
+/// Whether a member may have lost its tokens, because it installed a snapshot or its clock was
+/// wrong.
 fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, (from, to): (Time, Time)) -> bool {
     if known.health.internals.is_none() {
         return known.health.excuse(member, Needs::Quorum, (from, to)).is_some();
@@ -161,7 +168,8 @@ fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, (from, to): (Time, Ti
         || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
 }
 
-/// Checks the refusals of revisions that the model does not see.
+/// Checks the refusals that the model does not cover: those of HashKV, of streamed ranges, and of
+/// the lock and election services.
 fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fit {
     let Some(compacted) = known.timeline.map(|it| it.compact_revision_by(operation.completed))
     else {
@@ -175,7 +183,8 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
     // Older releases refuse a hash at the compacted revision itself (etcd #16048).
     let release = known.history.process_of(operation).and_then(|it| it.release);
     let hashes_compacted = release.is_none_or(|it| (it.minor, it.patch) >= (5, 11));
-    // A lock waits, and a stream reads on, at a revision that was the newest when it began.
+    // A lock waits, and a stream keeps reading, at the revision that was the newest when the call
+    // began.
     let needed = match &operation.call {
         &Call::HashKv { revision } => {
             revision.saturating_add(i64::from(refusal == Refusal::Compacted && hashes_compacted))

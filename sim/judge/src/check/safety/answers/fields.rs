@@ -1,5 +1,6 @@
-//! Checks the fields of a successful response. A field that is bound to `_` here is either left to
-//! the checker that its comment names, or is ignored for a reason that the judge's README gives.
+//! Checks the fields of a successful response. If a field is bound to `_` here, either the checker
+//! in the nearest comment checks it, or it is ignored for a reason that `sim/judge/README.md`
+//! gives.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +17,20 @@ use crate::check::support::concurrency::requested;
 use detsim_spec::describe;
 use detsim_spec::model::Span;
 
-/// A member takes no proposals while it is so many entries behind with applying
+/// A member accepts no proposals while it has this many committed entries left to apply
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
 const UNAPPLIED_MAX: u64 = 5_000;
 
 pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     header(known, operation, reply)?;
     match &reply.body {
-        // `linearizability` and `reads` compare these with the model as a whole.
+        // The checkers `linearizability` and `reads` compare these whole bodies with the model.
         Body::Range(_)
         | Body::Put { .. }
         | Body::DeleteRange { .. }
         | Body::Txn(_)
         | Body::LeaseGrant { .. } => Ok(()),
-        // `leases` has the TTLs.
+        // The checker `leases` checks the remaining TTLs.
         &Body::LeaseKeepAlive { id, ttl_s } => lease(known, operation, id, ttl_s),
         Body::LeaseTimeToLive { id, ttl_s, granted_ttl_s, keys } => {
             time_to_live(known, operation, (*id, *ttl_s, *granted_ttl_s), keys)
@@ -45,7 +46,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
             indexes(known, operation, raft_index, raft_applied_index)?;
             named_leader(known, operation, leader)
         }
-        // `replicas` compares the hashes.
+        // The checker `replicas` compares the hashes.
         &Body::HashKv { hash: _, compact_revision, hash_revision } => {
             hashed(known, operation, compact_revision, hash_revision)
         }
@@ -57,7 +58,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
             );
             Ok(())
         }
-        // `restores` has the lower bound, and the content.
+        // The checker `restores` checks the snapshot's content, and that it is not stale.
         Body::Snapshot { size_bytes: _, version, revision, index } => {
             require!(
                 version.is_empty() || Release::minor_of(version).is_some(),
@@ -69,18 +70,19 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
             require!(!token.is_empty(), "the response has an empty token");
             Ok(())
         }
-        // `authorization` and `log` have these.
+        // The checkers `authorization` and `log` check these bodies.
         Body::AuthStatus { is_enabled: _, revision: _ } | Body::Names(_) | Body::Permissions(_) => {
             Ok(())
         }
-        // `log` and `owners` decide whether it is the owner.
+        // The checker `log` and the module `owners` decide whether the caller really is the owner.
         Body::Acquired { key, create_revision } => {
             acquired(known, operation, key, *create_revision)
         }
         Body::Leader(kv) => pair(known, kv),
         Body::Observed(all) => observed(known, operation, all),
         Body::MoveLeader => moved_leader(known, operation),
-        // `monitoring` has the pages.
+        // The checker `monitoring` checks health checks and metrics. The result of `Hash` is
+        // opaque.
         Body::Page(_) | Body::Metrics(_) | Body::Hash(_) => Ok(()),
         Body::Compact
         | Body::LeaseRevoke
@@ -97,7 +99,8 @@ pub(super) fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
     items.into_iter().all(|it| seen.insert(it))
 }
 
-/// `headers` compares headers with each other. This compares one with its member.
+/// Compares a header with what is known of its member. The checker `headers` compares headers with
+/// each other.
 fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     let Header { cluster_id, member_id, revision: shown, raft_term } = reply.header;
     let is_optional = matches!(
@@ -132,7 +135,8 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     match reply.body {
         Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_) => Ok(()),
         Body::Members { .. } | Body::WatchClosed if shown == 0 => Ok(()),
-        // The last message of a watch may be an old batch, and a TTL may come from the leader.
+        // These headers may have an older revision: the last message of a watch may be an old
+        // batch, and a TTL may come from the leader.
         Body::WatchClosed | Body::LeaseTimeToLive { .. } | Body::Observed(_) => {
             exists(known, operation, shown)
         }
@@ -140,7 +144,8 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     }
 }
 
-/// Checks a revision that the member gives as its newest.
+/// Checks a revision that the member reports as its newest: the revision must exist, and not be
+/// older than one that the member has already returned.
 pub(super) fn revision(known: &Known<'_>, operation: &Operation, shown: i64) -> Fit {
     let floor = known.floors.before(operation).revision;
     require!(
@@ -160,7 +165,7 @@ fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
     Ok(())
 }
 
-/// An observer learns of each leader, and of each of its values, at most once and in order
+/// Checks that an observer receives each leader, and each of its values, at most once and in order
 /// (contract-api.md, section 10.3).
 fn observed(known: &Known<'_>, operation: &Operation, all: &[Observation]) -> Fit {
     let position =
@@ -190,7 +195,8 @@ fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
     Ok(())
 }
 
-/// `granted_s` is 0 if the response says that the lease is gone.
+/// Checks the ID and the granted TTL in a response about a lease. `granted_s` is 0 if the response
+/// says that the lease is gone.
 fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> Fit {
     let (Call::LeaseKeepAlive { id: asked } | Call::LeaseTimeToLive { id: asked, .. }) =
         operation.call
@@ -205,7 +211,8 @@ fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> F
     Ok(())
 }
 
-/// `leases` finds the leases that are missing, and `log` compares the whole list.
+/// Checks that a list of leases has no extra lease. The checker `leases` finds missing leases. With
+/// a raft log, the checker `log` compares the whole list instead.
 fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     if known.log.is_some() {
         return Ok(());
@@ -236,7 +243,8 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
 fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
     let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
-    // etcd's answer does not count a snapshot that it has installed, until another entry follows.
+    // After etcd has installed a snapshot, its status keeps the old applied index until the next
+    // entry is applied.
     let is_of_snapshot = known.log.is_some_and(|log| {
         let mut installs = log.internals.installs.iter().filter(|it| it.0 == operation.member);
         installs.any(|&(_, at)| at <= operation.completed && least <= log.written(at))
@@ -249,7 +257,8 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
         "the response has applied index {applied}, but the member's applied index was at least \
          {least} and at most {most}"
     );
-    // The recorded log lacks what is committed, and not yet applied by any member.
+    // The recorded log lacks the entries that are committed but not yet applied by any member, so
+    // the commit index may be beyond it.
     let (least, most) = (
         least.max(floor.commit_index),
         most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX),
@@ -270,7 +279,8 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
         0 => revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "the response has the hash of another revision, {hashed}"),
     }
-    // A compaction keeps the hash of its own revision, with the compact revision before it.
+    // A compaction stores the hash of its own revision together with the previous compact revision.
+    // So only the hash of a later revision must have the current compact revision.
     let is_fresh =
         known.timeline.is_some_and(|it| it.compact_revision_by(operation.completed) < asked);
     let floor = known.floors.before(operation).compact_revision;
@@ -290,7 +300,8 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
     Ok(())
 }
 
-/// `log` compares the alarms with the log.
+/// Checks a list of alarms against the requests. With a raft log, the checker `log` also compares
+/// it with the exact state.
 fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fit {
     match &operation.call {
         Call::AlarmRaise(own) => {
@@ -329,7 +340,8 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
 }
 
 fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64) -> Fit {
-    // A file that was imported, or only seen on a disk, is recorded as saved in no time.
+    // The runner records a file that was imported, or only seen on a disk, as a snapshot call that
+    // took no time. Such a call has nothing to check.
     if operation.invoked == operation.completed {
         return Ok(());
     }
@@ -393,7 +405,8 @@ fn time_to_live(
     lease(known, operation, id, granted_ttl_s)
 }
 
-/// Without a log, checks that a lease has the keys which a healthy leader must have applied.
+/// Checks, without a raft log, that a lease lists every key whose put a healthy leader must have
+/// applied.
 fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) -> Fit {
     let Some(timeline) = known.timeline.filter(|it| it.is_certain_at(i64::MAX)) else {
         return Ok(());

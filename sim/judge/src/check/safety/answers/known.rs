@@ -1,4 +1,4 @@
-//! What a record shows of the states that a member can have had during an operation.
+//! What a record shows about the states that a member can have had during an operation.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use crate::check::support::progress::Progress;
 
 /// The evidence about one cluster.
 pub(in crate::check) struct Known<'a> {
-    /// It includes the writes that a restored cluster has inherited.
+    /// The history, including the writes that a restored cluster has inherited.
     pub(super) history: &'a History,
     pub(super) timeline: Option<&'a Timeline>,
     pub(super) log: Option<&'a Progress<'a>>,
@@ -26,21 +26,22 @@ pub(in crate::check) struct Known<'a> {
     pub(super) health: &'a Health<'a>,
     /// The requests about members, alarms and users that may have changed something.
     pub(super) changes: Vec<&'a Operation>,
-    /// The same for leases, by ID. Grants whose ID is not known are under 0.
+    /// The grants and revocations that may have taken effect, by lease ID. Grants whose ID is not
+    /// known are under 0.
     leases: BTreeMap<i64, Vec<&'a Operation>>,
-    /// The first member list.
+    /// The first answered request for the member list.
     pub(super) first_list: Option<&'a Operation>,
     /// The IDs of all members that the run has had, if all are known.
     pub(super) identities: Option<BTreeSet<u64>>,
-    /// The highest term that any member has had, from each time on.
+    /// Each time at which the highest term of any member rose, with the new term.
     terms: Vec<(Time, u64)>,
     /// The cluster IDs and member IDs in the raft states of each host.
     hosts: BTreeMap<MemberIndex, BTreeSet<(u64, u64)>>,
     /// Whether the cluster has had the same members for the whole run.
     pub(super) has_fixed_members: bool,
-    /// Each lease ID with each key that was ever attached to it.
+    /// For each lease ID, the keys that were ever attached to the lease.
     attached: OnceCell<BTreeMap<i64, BTreeSet<Blob>>>,
-    /// The answered requests for a status, in order.
+    /// The answered Status requests, in order.
     pub(super) statuses: Vec<&'a Operation>,
 }
 
@@ -101,14 +102,16 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// The raft states that the member can have acted on; none if they are not recorded.
+    /// The raft states that the member can have acted on during the operation, newest first. Empty
+    /// if raft states are not recorded.
     pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
         let began = self.history.facts().processes.serving(operation);
         let known = self.health.internals.zip(began);
         let mut all = known
             .map(|(internals, began)| roles(self.history, internals, (began, operation)))
             .unwrap_or_default();
-        // A process that has served a linearizable request is past its states from before that.
+        // Once a process has served a linearizable request, it can no longer act on its states from
+        // before that request.
         let current_at = self.floors.before(operation).current_at.at;
         all.truncate(all.partition_point(|it| current_at <= it.at) + 1);
         all
@@ -134,7 +137,7 @@ impl<'a> Known<'a> {
         all.get(&id).into_iter().flatten()
     }
 
-    /// The names in `--initial-cluster`, if those were the members for the whole run.
+    /// The names in `--initial-cluster`, if the membership never changed.
     pub(super) fn founders(&self) -> Option<BTreeSet<&'a str>> {
         let flag = self.history.processes.first()?.flag("initial-cluster")?;
         let names = flag.split(',').map(|it| Some(it.split_once('=')?.0));
@@ -148,7 +151,8 @@ impl<'a> Known<'a> {
         Some(seen.max(logged.unwrap_or(0)))
     }
 
-    /// Whether a request that passes a test may have taken effect by the end of an operation.
+    /// Whether a request in `changes` that passes `test` may have taken effect by the end of the
+    /// operation.
     pub(super) fn may_follow(&self, operation: &Operation, test: impl Fn(&Call) -> bool) -> bool {
         self.changes.iter().any(|it| test(&it.call) && !operation.precedes(it))
     }
@@ -162,7 +166,7 @@ impl<'a> Known<'a> {
         self.leases.get(&id).into_iter().flatten().copied().filter(|it| !operation.precedes(it))
     }
 
-    /// The TTLs in seconds that were asked for a lease by the end of an operation.
+    /// The TTLs in seconds with which a lease may have been granted by the end of an operation.
     pub(super) fn granted_ttls(&self, id: i64, operation: &Operation) -> impl Iterator<Item = i64> {
         let requests = self.of_lease(id, operation).chain(self.of_lease(0, operation));
         let asked = requests.filter_map(|it| match it.call {
@@ -173,7 +177,7 @@ impl<'a> Known<'a> {
         asked.chain(restored.filter(move |it| it.0 == id).map(|it| it.1))
     }
 
-    /// Whether a process may know a lease by this TTL.
+    /// Whether some process may report `ttl_s` as the granted TTL of the lease.
     pub(super) fn may_have_ttl(&self, id: i64, ttl_s: i64, operation: &Operation) -> bool {
         let least = self.history.settings.lease_ttl_min_s;
         self.granted_ttls(id, operation).any(|it| may_have_ttl(self.history, it.max(least), ttl_s))
@@ -212,8 +216,8 @@ impl<'a> Known<'a> {
         self.hosts.get(&host).is_none_or(|all| all.contains(&identity))
     }
 
-    /// Whether the flags of some server give a member this name. Those of a restore are not
-    /// recorded.
+    /// Whether the flags of some server give a member this name. After a restore any name is
+    /// possible, because the flags of a restore are not recorded.
     pub(super) fn may_be_named(&self, name: &str) -> bool {
         let History { processes, restored, .. } = self.history;
         let gives = |process: &ServerProcess| {

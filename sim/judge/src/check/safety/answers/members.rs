@@ -1,4 +1,4 @@
-//! Checks what answers say about the members and their leader.
+//! Checks what responses say about the members and their leader.
 
 use detsim_record::{Body, Call, MemberEntry, Operation, RaftRole};
 
@@ -7,8 +7,8 @@ use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
-/// `membership` compares the list with the log. Without one, it can only be compared with the
-/// first.
+/// Checks a member list against its request and against the run's first list. With a raft log, the
+/// checker `membership` also compares it with the exact state.
 pub(super) fn member_list(
     known: &Known<'_>,
     operation: &Operation,
@@ -76,7 +76,8 @@ pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64
         Some(_) if roles.iter().any(|it| it.leader == leader) => true,
         Some(_) if is_exact => false,
         _ if leader == 0 => !is_healthy(),
-        // Its logger may also drop the line that names the leader, but a term has only one.
+        // etcd's logger may drop the line that names the leader. But a term has only one leader, so
+        // look it up by the term.
         Some(state) => {
             known.health.leaderships.iter().any(|it| (it.term, it.identity) == (state.term, leader))
         }
@@ -101,7 +102,8 @@ pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     Ok(())
 }
 
-/// Without recorded roles, compares the leader in a status with earlier answers of the same term.
+/// Compares the leader in a status with earlier responses of the same term. This is for runs that
+/// do not record raft states.
 fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let term = |operation: &Operation| {
         operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
@@ -139,8 +141,9 @@ fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     Ok(())
 }
 
-/// Checks a change of members that was refused because it would endanger the quorum. That is false
-/// if all of several founders have been running undisturbed for long enough.
+/// Checks a membership change that was refused because it would endanger the quorum. The refusal is
+/// wrong if the cluster has several members, and all of them have been running without a fault for
+/// long enough.
 pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit {
     let (health, processes) = (known.health, &known.history.processes);
     let during = (operation.invoked.before(health.bounds.healthy_interval()), operation.completed);

@@ -1,9 +1,10 @@
-//! Holds every answer to a state that its member can have had.
+//! Checks that every response matches a state that its member can have had.
 //!
-//! The model of keys and leases decides most of an answer, in `linearizability`, `reads` and
-//! `watch`. This checker goes through all fields and errors, names the checker that has each, and
-//! checks the rest itself. It needs only the history, and is stricter with a raft log. Its matches
-//! have no wildcards, so a new field does not compile until somebody has decided about it.
+//! The checkers `linearizability`, `reads` and `watch` compare most fields with the model of keys
+//! and leases. This checker goes through all fields and errors, names the checker that is
+//! responsible for each, and checks the rest itself. It needs only the history, and is stricter
+//! with a raft log. Its matches have no wildcards, so a new field does not compile until somebody
+//! has decided how to check it.
 
 mod errors;
 mod fields;
@@ -20,10 +21,10 @@ use self::waits::Waits;
 use crate::check::report::{Evidence, Report};
 use crate::check::{Checker, Store};
 
-/// Why an answer fits no state, as a clause.
+/// The result of a check. The error is a clause that says why the response matches no state.
 type Fit = Result<(), String>;
 
-/// Returns that clause unless a condition holds.
+/// Returns the formatted clause as an error unless the condition holds.
 macro_rules! require {
     ($holds:expr, $($why:tt)+) => {
         if !$holds {
@@ -33,7 +34,7 @@ macro_rules! require {
 }
 use require;
 
-/// Checks the answers that a store has given.
+/// Checks the responses and errors of one store.
 pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckReport {
     let history = known.history;
     let mut report = Report::new(Checker::Answers);

@@ -1,9 +1,10 @@
 //! Checks that the `Lock` and `Election` services name only the oldest contender as the owner
 //! (contract-api.md, section 10.2). With a raft log, the checker `log` does that more exactly.
 //!
-//! Without one, it is not known when a member has written a contender's key. But an answer of a
-//! service implies that certain contenders were gone by a revision, and other answers may show that
-//! one of them was still there. A contender is known by its create revision, its fencing token.
+//! Without a log, it is not known when a member wrote a contender's key. But a response of a
+//! service implies that certain contenders were gone by some revision, and other responses may show
+//! that such a contender was still there. A contender is identified by its token, which is the
+//! create revision of its key.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,7 +17,8 @@ use crate::check::support::concurrency::{Entrants, requested};
 use crate::check::support::real_time::HighestRevisions;
 use detsim_spec::requests::{Step, Taken, taken};
 
-/// For each lock or election and token: the last revision at which it was shown, and by whom.
+/// For each name of a lock or election and each token: the last revision at which a response showed
+/// the contender's key, and the operation with that response.
 type Contenders<'a> = BTreeMap<(&'a [u8], i64), (i64, &'a Operation)>;
 
 pub(super) fn check(history: &History, report: &mut Report) {
@@ -54,7 +56,9 @@ pub(super) fn check(history: &History, report: &mut Report) {
             (_, Body::Observed(all)) => {
                 all.iter().for_each(|it| require_gone(0..=it.kv.create_revision - 1, it.revision));
             }
-            // The header is from the campaign's start. Its rivals are gone in later answers.
+            // A campaign's header has the revision from when the campaign began. So use the
+            // revision of the next linearizable response, by which all older contenders must be
+            // gone.
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
                 let mut later = history.operations[operation.id.0 as usize..].iter();
                 let later = later.find(|next| {
@@ -64,7 +68,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 });
                 require_gone(0..=own - 1, later.and_then(Operation::revision).unwrap_or(i64::MAX));
             }
-            // The answer lacks the token, but that of a new key exceeds all earlier revisions.
+            // The response to `Lock` has no token. But if the call created its key, the token is
+            // above every revision that clients had seen before.
             (_, Body::Acquired { key, .. }) if entrants.is_first(operation, key) => {
                 require_gone(0..=acknowledged.by(operation.invoked), revision);
             }

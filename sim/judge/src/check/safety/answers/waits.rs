@@ -1,5 +1,6 @@
-//! `Lock`, `Campaign` and `Observe` wait by design. If a healthy member lets one time out, it
-//! asserts that the caller's turn had not come, or that the election had no leader.
+//! Checks the timeouts of `Lock`, `Campaign` and `Observe`, which wait by design. If a healthy
+//! member lets such a call time out, it thereby claims that the caller's turn had not come, or that
+//! the election had no leader.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,14 +12,15 @@ use crate::check::health::Needs;
 use crate::check::support::concurrency::{Entrants, oldest, requested};
 use detsim_spec::model::{Model, Span};
 
-/// By contender's key and create revision, the revision from which no older contender was left.
+/// For each contender's key and create revision, the revision at which that contender became the
+/// oldest.
 type Turns<'a> = BTreeMap<(&'a Blob, i64), i64>;
 
-/// Checks the calls that have waited in vain.
+/// Checks the calls that timed out while they waited.
 pub(super) struct Waits<'a> {
     known: &'a Known<'a>,
     entrants: OnceCell<Entrants>,
-    /// By the name of a lock or an election.
+    /// The turns of each lock or election, by its name.
     turns: BTreeMap<Blob, Turns<'a>>,
 }
 
@@ -27,7 +29,8 @@ impl<'a> Waits<'a> {
         Waits { known, entrants: OnceCell::new(), turns: BTreeMap::new() }
     }
 
-    /// Checks a call that has failed. `None` unless it has waited for long on a healthy member.
+    /// Checks a call that has failed. `None` unless the call waited on a healthy member for longer
+    /// than that member may take to notify it.
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
         let (call, health) = (requested(operation)?, self.known.health);
         let Operation { member, invoked, completed, .. } = *operation;
@@ -47,7 +50,8 @@ impl<'a> Waits<'a> {
         }
     }
 
-    /// Checks that a contender has got its key, and that this was not the oldest by `due`.
+    /// Checks that the contender's key was created, and that this key was not yet the oldest at the
+    /// time `due`.
     fn is_queued(&mut self, operation: &Operation, contender: &Contender, due: Time) -> Fit {
         let Some(timeline) = self.known.timeline else { return Ok(()) };
         let (model, key) = (&timeline.model, contender.key());
@@ -92,8 +96,8 @@ fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
     turns
 }
 
-/// Checks that no key that the member already knew has led the election from an invocation until a
-/// time.
+/// Checks the claim that an election has no leader. The claim is false if one key led the election
+/// from the operation's invocation until `until`, and the member already knew that key.
 pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
     let timeline = known.timeline.filter(|it| it.is_certain_at(i64::MAX));
     let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
@@ -109,7 +113,8 @@ pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Tim
             .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
             .find(|it| it.is_delete);
         let deleted = deleted.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
-        // Without a log, the expiry of its lease may not show.
+        // Without a log, the history may not show that the leader's lease expired after the last
+        // known revision.
         let may_expire =
             known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
         require!(

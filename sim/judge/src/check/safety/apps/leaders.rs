@@ -1,8 +1,8 @@
-//! Checks that a Kubernetes controller stops writing when another copy has taken over its Lease.
+//! Checks that a Kubernetes controller stops writing once another replica has taken over its Lease.
 //!
-//! client-go's leader election does not fence: a leader that was paused or cut off notices its loss
-//! only after its renew deadline, which is shorter than the Lease. Until then, a write gets the
-//! warning `paused-holder`.
+//! client-go's leader election does not fence. A leader that was paused or partitioned notices its
+//! loss only after its renew deadline, which is shorter than the Lease's duration. Until then, a
+//! write gets only the warning `paused-holder`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
     let (Some(server), Some(lease)) = (history.api_server(), history.election_lease()) else {
         return;
     };
-    // By Lease, the copy that has updated it last. Only its holder, or a successor, does that.
+    // For each Lease, the replica that updated it last. Only the holder or its successor updates a
+    // Lease.
     let mut holders = BTreeMap::new();
     let mut deposed: BTreeMap<&str, (Time, &str)> = BTreeMap::new();
     let mut reported = BTreeSet::new();
@@ -46,7 +47,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
                     "{user} sent `{} {}` {age} after {successor} had taken over its Lease",
                     request.verb, request.object
                 );
-                // Runs are grouped by the text of a warning, so it has no details.
+                // Runs are grouped by the text of a warning, so the text must not have names or
+                // times.
                 let warning = "a replica of the controller wrote before it noticed that it had lost its \
                      Lease";
                 report.find(

@@ -1,5 +1,6 @@
-//! Finds out whether an application still had its lease while it held a resource. One that has lost
-//! its lease has only noticed too late. With a live lease, the locking itself has failed.
+//! Finds out whether an application still had its lease while it held a resource. If the lease had
+//! ended, the application merely noticed too late. If the lease was alive, the locking itself has
+//! failed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,8 +10,9 @@ use detsim_spec::requests::leases_of;
 
 use crate::check::support::concurrency::requested;
 
-/// The lease on which a tenure rests, and whether it is alive at a time. Of several that the
-/// application had in use when the tenure began, one that has ended comes first.
+/// The lease with which an application held a resource, and whether that lease is alive at `at`. If
+/// the application was using several leases when it acquired the resource, a lease that has ended
+/// is preferred.
 pub(super) fn of_holder(
     history: &History,
     internals: Option<&Internals>,
@@ -20,7 +22,7 @@ pub(super) fn of_holder(
     let mut used = BTreeSet::new();
     for operation in history.operations.iter().take_while(|it| it.invoked <= tenure.from) {
         let is_own = tenure.app.clients.contains(&operation.client);
-        // The leases of the application's earlier processes hold nothing for this one.
+        // Leases that earlier processes of the application used do not protect this process.
         let mut ends =
             tenure.app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
         if is_own && !ends.any(|ended| (operation.invoked..tenure.from).contains(&ended)) {
@@ -32,7 +34,8 @@ pub(super) fn of_holder(
     used.into_iter().map(|id| (id, is_alive(history, internals, id, at))).min_by_key(|it| it.1)
 }
 
-/// Whether a lease exists by the log, or without one, whether its TTL promises that.
+/// Whether a lease exists at `at` according to the raft log. Without a log, whether its last
+/// acknowledged TTL reaches beyond `at`.
 fn is_alive(history: &History, internals: Option<&Internals>, lease: i64, at: Time) -> bool {
     let log = internals.iter().flat_map(|it| &it.committed).filter(|it| it.at <= at);
     let logged = log.rev().find_map(|entry| match entry.command {

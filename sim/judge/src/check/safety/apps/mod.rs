@@ -22,7 +22,8 @@ use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 
-/// Checks every application. `timelines` are those of the run's clusters, where they are known.
+/// Checks every application. `timelines` has the order of effects of each cluster, where that is
+/// known.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -125,7 +126,7 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
         "" => history.app_name(app).to_owned(),
         holder => format!("{holder} in {}", history.app_name(app)),
     };
-    // By name, the tenure that ends last of those that have begun.
+    // For each resource, the tenure that ends last among those that have begun so far.
     let mut longest: BTreeMap<&str, &Tenure<'_>> = BTreeMap::new();
     for next in &all {
         let earlier = longest.insert(&next.holding.name, next);
@@ -166,8 +167,9 @@ fn holders(history: &History, internals: Option<&Internals>, report: &mut Report
     }
 }
 
-/// Whether a period lies within a pause that can have cost an application its lease, or within the
-/// time that it then needs to notice.
+/// Whether an application was paused for the whole `period`, after a pause long enough to lose its
+/// lease. A short time after the pause counts too, because the application needs it to notice the
+/// loss.
 fn is_paused_throughout(history: &History, app: &App, period: &Range<Time>) -> bool {
     const NOTICES_WITHIN: Duration = Duration::from_secs(2);
     history.facts().faults.of_kind(FaultKind::Pause).any(|pause| {

@@ -1,5 +1,5 @@
-//! Checks that an application which resumes a broken watch leaves out no revisions, unless it reads
-//! the keys again. The member has then kept its guarantees, but the application's view has a hole.
+//! Checks that an application which resumes a broken watch skips no revisions, unless it reads the
+//! keys again. In such a case etcd has kept its guarantees, but the application has missed changes.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::check::report::{Evidence, Report};
 /// An application may take this long to repeat a read that has failed.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// When the process ended that made a call.
+/// When the application's process that made this call ended.
 fn end_of_process(history: &History, app: &App, call: &Operation) -> Time {
     let mut ends = app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
     ends.find(|at| call.invoked <= *at).unwrap_or(Time::NEVER)
 }
 
-/// `model` has the cluster's changes, if they are known.
+/// Checks the watches of one application. `model` has the cluster's changes, if they are known.
 pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report: &mut Report) {
     let watches = watches_of(history, app);
     for broken in watches.iter().filter(|it| it.is_broken(history)) {
@@ -61,7 +61,8 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
     }
 }
 
-/// Whether a process has tried to read a watch's keys when it resumed that, and still at its end.
+/// Whether the process was trying without success to read the watched keys, both when it resumed
+/// the watch and when it exited.
 fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time) -> bool {
     let has_tried = |at: Time| {
         history.calls_of(app).any(|call| {
@@ -79,7 +80,7 @@ fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time)
 struct Gap<'a> {
     broken: &'a AppWatch<'a>,
     next: &'a AppWatch<'a>,
-    /// The other calls of that process, since the broken watch began.
+    /// The other calls that the same process has made since the broken watch began.
     calls: Vec<&'a Operation>,
 }
 
@@ -90,7 +91,8 @@ impl Gap<'_> {
         let span = broken.span();
         let overlaps =
             |(read, _): (Span<'_>, i64)| read.holds(span.start()) || span.holds(read.start());
-        // A revision from one of its own answers may be a deliberate new beginning.
+        // If the application took the revision from one of its own responses, it may have meant to
+        // start afresh there.
         let is_chosen = calls
             .iter()
             .filter_map(|it| it.reply())
@@ -134,7 +136,7 @@ impl Gap<'_> {
         })
     }
 
-    /// The keys that the application has read, each with the revision.
+    /// The key ranges that the application has read, each with the revision of the read.
     fn reads(&self) -> impl Iterator<Item = (Span<'_>, i64)> {
         let answered = self.calls.iter().filter_map(|it| Some((&it.call, it.reply()?)));
         let steps = answered.flat_map(|(call, reply)| {

@@ -15,14 +15,15 @@ use detsim_spec::outcomes::DENIED;
 #[derive(Clone, Copy)]
 pub(super) struct Case<'a> {
     pub operation: &'a Operation,
-    /// Its member may have used any state of users and roles between these times.
+    /// The member may have used any state of users and roles between `from` and `ended`.
     pub from: Time,
     pub ended: Time,
     pub caller: Option<&'a str>,
 }
 
 impl Case<'_> {
-    /// Reports that its caller `what`, after this change.
+    /// Reports a finding. `what` continues a sentence that begins with the caller. `change` is the
+    /// change of users or roles to cite, if there is one.
     pub fn find(self, rule: Rule, what: &str, change: Option<&Operation>, report: &mut Report) {
         let caller = match &self.operation.call {
             Call::Authenticate { user, .. } => user,
@@ -36,7 +37,7 @@ impl Case<'_> {
     }
 }
 
-/// Whether the caller was let through, if the outcome tells.
+/// Whether the member granted the caller access. `None` if the outcome does not show that.
 fn is_allowed(operation: &Operation) -> Option<bool> {
     match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Watch(_), _) => None,
@@ -47,7 +48,8 @@ fn is_allowed(operation: &Operation) -> Option<bool> {
 }
 
 impl<'a> Authorization<'a> {
-    /// The last change before which the outcome would have been right, and a clause about it.
+    /// Finds the last change of users or roles before which the outcome would have been right.
+    /// Returns that change and a clause for the finding.
     pub(super) fn explain(
         &self,
         case: Case<'_>,
@@ -68,8 +70,8 @@ impl<'a> Authorization<'a> {
         (change, why)
     }
 
-    /// The other members that decide on the same permissions in the other way, before users or
-    /// roles change again.
+    /// The names of the other members that made the opposite decision for the same caller and
+    /// permissions, while users and roles stayed the same.
     fn contradicting(&self, case: Case<'_>) -> Vec<String> {
         let (own, Some(allowed)) = (case.operation, is_allowed(case.operation)) else {
             return Vec::new();

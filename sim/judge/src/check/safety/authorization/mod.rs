@@ -95,14 +95,16 @@ struct LoginRevocation<'a> {
 struct Authorization<'a> {
     history: &'a History,
     phases: Vec<Phase>,
-    /// The exemption for what a change of unknown outcome explains, unless the run does without it.
+    /// The waiver for outcomes that only a change of unknown outcome explains. `None` if that
+    /// exemption is turned off.
     doubt: Option<Waiver>,
     /// When the first change of unknown outcome was invoked.
     doubtful_since: Time,
     /// Each shared login with its user, in the order of their completion.
     logins: Vec<(&'a Operation, &'a str)>,
     expulsions: Vec<LoginRevocation<'a>>,
-    /// Per member, pairs `(a, b)`: from `a` on, it has applied everything acknowledged before `b`.
+    /// For each member, pairs of times `(a, b)`: from `a` on, the member has applied everything
+    /// that was acknowledged before `b`.
     known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
     /// When each watch received its `created` response.
     created: BTreeMap<u32, Time>,
@@ -149,7 +151,8 @@ impl<'a> Authorization<'a> {
         authorization
     }
 
-    /// Records an operation's auth change or login, and how current it shows its member to be.
+    /// Records an operation's change of users or roles, or its login. A linearizable response also
+    /// shows that the member was up to date.
     fn note(&mut self, operation: &'a Operation) {
         let is_answered = operation.reply().is_some();
         match &operation.call {
@@ -192,7 +195,7 @@ impl<'a> Authorization<'a> {
         &begun[begun.partition_point(|phase| phase.to <= from)..]
     }
 
-    /// Checks one operation.
+    /// Checks that an operation was served or denied as its caller's permissions require.
     fn judge(&self, operation: &Operation, report: &mut Report) {
         let is_watch = matches!(operation.call, Call::Watch(_));
         let created = self.created.get(&operation.id.0);
@@ -289,8 +292,8 @@ impl<'a> Authorization<'a> {
         }
     }
 
-    /// Checks that something holds in a state in which the operation may have been served. Returns
-    /// false after a finding.
+    /// Checks that `holds` is true in some state in which the operation may have been served.
+    /// Otherwise reports `what` and returns false.
     fn verify(
         &self,
         case: Case<'_>,
@@ -333,7 +336,8 @@ impl<'a> Authorization<'a> {
         let may = |state: &AuthState, caller: Option<&str>| {
             needs.iter().all(|need| state.users.may(caller, *need))
         };
-        // A watch that began without auth may be anonymous, whatever token it was sent with.
+        // A watch that began while authentication was off may be anonymous, whatever token it was
+        // sent with.
         let fits = |state: &&AuthState| {
             may(state, None) && (!message.created || reason == NO_USER)
                 || !callers.iter().all(|it| may(state, *it))
@@ -347,8 +351,9 @@ impl<'a> Authorization<'a> {
         }
     }
 
-    /// The possible callers. A request that waits for its member may be sent with a later login. A
-    /// shared watch stream keeps the login with which it was opened.
+    /// The users as whom the operation may have been sent; `None` stands for no user. A request
+    /// that waits for its member may be sent with a later login. A shared watch stream keeps the
+    /// login with which it was opened.
     fn callers(&self, operation: &Operation, ended: Time) -> Vec<Option<&'a str>> {
         if let Some(login) = self.own_login(operation) {
             return vec![Some(login.1)];
@@ -361,7 +366,8 @@ impl<'a> Authorization<'a> {
         }
     }
 
-    /// The login that the operation's client has made by itself, and its user.
+    /// The login of the operation's client and its user, if that client does not use the shared
+    /// login.
     fn own_login(&self, operation: &Operation) -> Option<(&'a Operation, &'a str)> {
         let login = &self.history.operations[operation.login?.0 as usize];
         let Call::Authenticate { user, .. } = &login.call else { return None };
@@ -382,7 +388,8 @@ impl<'a> Authorization<'a> {
         self.logins.partition_point(|(login, _)| login.completed <= time)
     }
 
-    /// The number of logins that precede an operation. One that completes at the same time may not.
+    /// The number of logins that precede an operation. A login that completes at the same instant
+    /// need not precede it.
     fn logins_before(&self, operation: &Operation) -> usize {
         self.logins.partition_point(|(login, _)| login.precedes(operation))
     }
@@ -432,7 +439,8 @@ fn is_local(call: &Call) -> bool {
     call.is_serializable_read() || !is_up_to_date(call) || matches!(call, Call::Compact { .. })
 }
 
-/// Whether `needs` returns every permission that the call requires.
+/// Whether `needs` returns every permission that the call requires. It omits the permissions for
+/// the keys of a lease.
 fn is_known_in_full(call: &Call) -> bool {
     matches!(call, Call::Range(_) | Call::DeleteRange(_) | Call::Put(_) | Call::Txn(_))
         && leases_of(call).is_empty()

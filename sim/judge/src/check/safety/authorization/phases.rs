@@ -12,28 +12,29 @@ use crate::check::support::progress::applied_by;
 use detsim_spec::model::users::Users;
 use detsim_spec::outcomes::{Completion, completion};
 
-/// More possible states than this at one time end the check.
+/// The most possible states at one time. Beyond that, the rest of the run is not checked.
 const STATES_MAX: usize = 512;
 
-/// With more changes of unknown outcome than this, the log says by when each was applied, if ever.
+/// If more changes than this have unknown outcomes, the raft log is used to find out whether and
+/// when each was applied.
 const UNKNOWN_MAX: usize = 3;
 
 /// An interval in which no change is invoked or acknowledged.
 pub(super) struct Phase {
     pub from: Time,
     pub to: Time,
-    /// The change that is invoked or acknowledged at its beginning.
+    /// The change that is invoked or acknowledged at the beginning of the phase.
     pub after: Option<OpId>,
     pub states: Vec<AuthState>,
 }
 
-/// One possible state.
+/// One possible state of users and roles.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct AuthState {
     pub users: Users,
-    /// The unacknowledged changes that it includes, in ascending order.
+    /// The pending changes that this state includes, in ascending order.
     applied: Vec<OpId>,
-    /// It includes a change whose outcome stays unknown.
+    /// Whether this state includes a change whose outcome stays unknown.
     pub is_doubtful: bool,
 }
 
@@ -61,7 +62,8 @@ pub(super) fn of(history: &History, internals: Option<&Internals>) -> Vec<Phase>
     phases
 }
 
-/// In order, when each change begins to be able to take effect, and when that ends, if it does.
+/// Two events for each change, in time order: when it can first take effect, and when it can last
+/// take effect. A change of unknown outcome may lack the second event.
 fn events<'a>(
     history: &'a History,
     internals: Option<&Internals>,
@@ -103,7 +105,7 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
     for (entry, by) in log.iter().zip(applied_by(history, internals)) {
         let Command::Client(call @ Call::Auth(_)) = &entry.command else { continue };
         if entry.op.is_none_or(|op| completion(history.operation(op)) == Completion::Unknown) {
-            // The entry was matched by its content, so it may be that of any equal request.
+            // The entry was matched by its content, so it may belong to any equal request.
             let equal =
                 open.iter().filter(|it| it.invoked <= entry.at && is_same_request(call, &it.call));
             times.extend(equal.map(|it| (it.id, by)));
@@ -112,8 +114,8 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
     Some(times)
 }
 
-/// The states after a change can no longer take effect. One that is not acknowledged may have been
-/// refused for its caller.
+/// The possible states once a change can no longer take effect. An acknowledged change must be in
+/// the state. Any other change may have been refused for lack of permission.
 fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> {
     states.retain(|state| !is_acknowledged(operation) || state.applied.contains(&operation.id));
     states.sort_by_key(|state| state.is_doubtful);
@@ -144,7 +146,7 @@ fn reachable(
             after.users.change(change);
             after.applied.insert(position, operation.id);
             after.is_doubtful |= !is_acknowledged(operation);
-            // A change that may never happen adds nothing where it changes nothing.
+            // If a change of unknown outcome has no effect in this state, it adds no new state.
             let is_void = !is_acknowledged(operation) && after.users == state.users;
             if !is_void && !states.contains(&after) {
                 states.push(after);

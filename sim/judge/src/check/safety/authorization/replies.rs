@@ -7,10 +7,10 @@ use detsim_spec::model::users::{REFUSALS, Users};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 
-/// A statement about users and roles that some state of them must bear out.
+/// A statement about users and roles that must hold in at least one possible state.
 pub(super) struct Claim<'a> {
     pub rule: Rule,
-    /// What is wrong if none does.
+    /// What the finding says about the caller if the statement holds in no state.
     pub what: &'static str,
     pub holds: Box<dyn Fn(&Users) -> bool + 'a>,
 }

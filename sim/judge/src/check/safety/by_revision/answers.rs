@@ -1,4 +1,4 @@
-//! Compares a program's answers about keys with the model, at the revisions that they name.
+//! Compares a program's responses about keys with the model, at the revisions in their headers.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use detsim_spec::requests::{Step, branch, compared_version, is_whole, leases_of,
 use super::order::{Claim, written};
 use super::{Server, Wrong, masked};
 
-/// Checks the answers about keys. Returns each of their calls, with what is wrong with it.
+/// Checks the responses about keys. Returns each answered call, with what is wrong with its
+/// response.
 pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wrong>)> {
     let calls = server.store.operations().filter(|operation| {
         matches!(
@@ -38,7 +39,8 @@ pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wr
     checked.collect()
 }
 
-/// Compares every field with the model's answer. `model` is not beyond the view's first revision.
+/// Compares every field with the model's answer. The revision of `model` must be at most
+/// `view.before`.
 fn against_model(
     model: &mut Model,
     view: &View<'_>,
@@ -47,7 +49,8 @@ fn against_model(
 ) -> Result<(), Wrong> {
     model.follow(&view.server.timeline.model, view.before);
     for id in leases_of(call) {
-        // Leases are not followed, so each is taken to exist. A second grant changes nothing.
+        // This model does not track leases, so assume that each lease exists. Granting it a second
+        // time changes nothing.
         _ = model.apply(&Call::LeaseGrant { id, ttl_s: 0 });
     }
     let mut reply = reply.clone();
@@ -59,12 +62,14 @@ fn against_model(
     wrong.map_or(Ok(()), |wrong| Err((wrong.rule, wrong.text, view.before)))
 }
 
-/// Checks that an answer contradicts no known change, and misses none. That names the anomaly.
+/// Checks that a response contradicts no known change, and misses none. This runs before the
+/// comparison with the model, because it can name the anomaly, such as a stale read.
 fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
     let server = view.server;
     let taken = taken(&call.call, reply);
     let revision = reply.header.revision;
-    // Only a proxy is known to have acknowledged what it has not written.
+    // Only for a proxy are all changes known, so only there does a missing change prove a lost
+    // write.
     let unwritten = if server.cluster.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
     for &step in &taken.steps {
         if let Some(claim) = written(step, revision) {
@@ -102,7 +107,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     Ok(())
 }
 
-/// The revisions before and after an operation. Its steps may see either.
+/// The store's revisions before and after an operation. The operation's steps may see either.
 struct View<'a> {
     server: &'a Server<'a>,
     before: i64,
@@ -121,7 +126,7 @@ impl<'a> View<'a> {
         View { server, before: after - i64::from(has_written), after }
     }
 
-    /// Checks that the timeline has a change that an answer has made or shown.
+    /// Checks that the timeline has a change that a response claims to have made or seen.
     fn confirm(&self, rule: Rule, claim: Claim) -> Result<(), Wrong> {
         let Claim { mut kv, is_delete, lacks_value } = claim;
         let revision = kv.mod_revision;
@@ -169,14 +174,15 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// Checks that all keys of a span are absent, except those that are listed.
+    /// Checks that no key of a span exists, except for the `listed` keys.
     fn has_only(&self, span: Span<'_>, listed: &[KeyValue]) -> Result<(), Wrong> {
         let listed = BTreeSet::from_iter(listed.iter().map(|kv| &kv.key));
         let live = self.server.timeline.model.range_at(span, self.before);
         live.filter(|kv| !listed.contains(&kv.key)).try_for_each(|kv| self.shows(&kv.key, 0))
     }
 
-    /// Checks that a key was last modified at a revision, or is absent if that is 0.
+    /// Checks that a key was last modified at the revision `modified`, or is absent if `modified`
+    /// is 0.
     fn shows(&self, key: &Blob, modified: i64) -> Result<(), Wrong> {
         let View { server, before, after } = *self;
         if modified > after {

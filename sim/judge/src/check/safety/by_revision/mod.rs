@@ -1,12 +1,12 @@
-//! Judges a store that is a program: a proxy, or a server such as kine.
+//! Checks a program that serves etcd's API: a proxy, or a server such as kine.
 //!
 //! Neither a log nor a search can put its calls in order, because it has writers that its clients
-//! do not see, itself included. But every answer names its revision, and `order` builds a timeline
-//! from those. Answers and watches are then compared with its model, as a cluster's are.
+//! do not see, including itself. But every response has a revision, and `order` builds a timeline
+//! from those revisions. Responses and watches are then compared with the model, as for a cluster.
 //!
-//! For a proxy, the cluster's timeline has all changes, so each answer must be exactly the model's.
-//! Of any other program, only those changes are known that it has shown to some client. Fields that
-//! depend on the others, such as versions and counts, are not compared.
+//! For a proxy, the cluster's timeline has all changes, so each response must equal the model's.
+//! For any other program, a change is known only if some client has seen it. Fields that depend on
+//! unseen changes, such as versions and counts, are not compared.
 
 mod answers;
 mod order;
@@ -27,7 +27,8 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::Served;
 use crate::check::support::real_time::HighestRevisions;
 
-/// A violated rule, what is wrong with the call, and the revision that it contradicts.
+/// A violated rule, what is wrong with the call, and the revision of the change that the call
+/// contradicts.
 type Wrong = (Rule, String, i64);
 
 /// What is known of one application that serves the API.
@@ -35,11 +36,13 @@ struct Server<'a> {
     history: &'a History,
     store: &'a Served<'a>,
     timeline: Timeline,
-    /// The timeline of its cluster, if it is a proxy and that is known.
+    /// The timeline of the cluster behind a proxy, if it is known.
     cluster: Option<&'a Timeline>,
-    /// The revisions that it has acknowledged, and those of the cluster if it is a proxy.
+    /// The revisions that clients have got from the program, and from the cluster behind it if it
+    /// is a proxy.
     acknowledged: [HighestRevisions<'a>; 2],
-    /// The keys that may be gone without a known change; `None` if any may be.
+    /// The keys that may have been deleted without a known change. `None` if that applies to every
+    /// key.
     deletable: Option<DeletableKeys<'a>>,
 }
 
@@ -111,7 +114,7 @@ fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisi
     HighestRevisions::of(revisions.collect())
 }
 
-/// A pair without the fields that depend on the earlier changes of its key.
+/// A key-value pair without the fields that depend on the earlier changes of its key.
 fn masked(kv: &KeyValue, is_delete: bool) -> KeyValue {
     KeyValue {
         value: if is_delete { Blob::default() } else { kv.value.clone() },
@@ -135,17 +138,17 @@ impl Server<'_> {
 
     /// The highest revision that was acknowledged before a call began.
     fn floor(&self, call: &Operation) -> i64 {
-        // Sequence numbers do not compare between two histories.
+        // The cluster's history has its own sequence numbers, so compare with it by time only.
         let by_time = Operation { sequence: Sequence::default(), ..call.clone() };
         let before = self.acknowledged.iter().zip([call, &by_time]);
         before.filter_map(|(all, call)| Some(all.before(call)?.0)).max().unwrap_or(0)
     }
 
-    /// Reports a wrong answer, with the write that this contradicts.
+    /// Reports a wrong response, and cites the write that it contradicts.
     fn report(&self, call: &Operation, at: Time, wrong: Wrong, report: &mut Report) {
         let (rule, fact, revision) = wrong;
         let History { operations, members, .. } = self.history;
-        // In the record, these calls follow the cluster's operations.
+        // The record numbers the calls between applications after the cluster's operations.
         let numbered = |own: &Operation| Operation {
             id: OpId(own.id.0 + operations.len() as u32),
             ..own.clone()

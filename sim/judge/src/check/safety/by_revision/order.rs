@@ -1,7 +1,7 @@
-//! Builds the timeline of a program's store from the revisions that its answers name.
+//! Builds the timeline of a program's store from the revisions in its responses.
 //!
-//! Nothing is checked here. The first claim about a key and a revision counts, and the checks then
-//! find each answer that contradicts it.
+//! Nothing is checked here. The first claim about a key and a revision is taken as true, and the
+//! checks then find each response that contradicts it.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -14,10 +14,11 @@ use super::masked;
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::Served;
 
-/// How many of a proxy's first calls decide what its namespace is.
+/// How many of a proxy's first calls are used to infer its namespace.
 const NAMESPACE_CALLS: usize = 100;
 
-/// The known changes of a store. For a proxy, `cluster` decides each revision that it is sure of.
+/// The known changes of a store. For a proxy, the timeline of its `cluster` supplies every revision
+/// that is certain there.
 pub(super) fn timeline(
     history: &History,
     store: &Served<'_>,
@@ -51,7 +52,7 @@ pub(super) fn timeline(
     }
     claims.sort_by_key(|claim| claim.lacks_value);
     for Claim { kv, is_delete, .. } in claims {
-        // kine gives no revision for the key in which Kubernetes notes its compactions.
+        // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
         if cluster.map_or(kv.mod_revision > 0, |cluster| cluster.is_uncertain(kv.mod_revision)) {
             add(masked(&kv, is_delete), is_delete);
         }
@@ -65,7 +66,7 @@ pub(super) fn timeline(
     timeline
 }
 
-/// What an answer says that a revision has done to a key.
+/// A change of a key at a revision, as a response reports it.
 pub(super) struct Claim {
     pub kv: KeyValue,
     pub is_delete: bool,
@@ -110,8 +111,8 @@ pub(super) fn written(step: Step<'_>, mod_revision: i64) -> Option<Claim> {
     }
 }
 
-/// What a proxy puts before each key, as with `etcd grpc-proxy --namespace`. It is the prefix with
-/// which most of its first calls reached the cluster.
+/// The prefix that a proxy adds to each key, as with `etcd grpc-proxy --namespace`. It is inferred
+/// as the prefix with which most of the proxy's first calls reached the cluster.
 fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
     let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
     for (call, own) in

@@ -1,4 +1,4 @@
-//! Holds the watches on a program to the guarantees that those on a member have.
+//! Checks the watches on a program against the same guarantees as the watches on a member.
 
 use detsim_record::{History, MemberIndex, Operation, Rule, Time, Watch, Watched};
 
@@ -16,7 +16,7 @@ pub(super) fn check(
 ) -> Option<(Time, Wrong)> {
     let created = responses[0].message.revision;
     let mut watch = watch.clone();
-    // A proxy that joins it to another watch need not say where it begins.
+    // A proxy that merges this watch with an existing one need not report its start revision.
     if watch.start_revision == 0 && created == 0 {
         watch.start_revision = responses.iter().find_map(|Watched { message, .. }| {
             let first = message.events.first().map(|event| event.kv.mod_revision);
@@ -66,12 +66,14 @@ pub(super) fn check(
     ))
 }
 
-/// Since when there has been no fault, and all that a server may depend on has run: every member,
-/// since a proxy may know only one, and its callees. Unlike for `Health`, clients may come and go.
+/// Since when there has been no fault, and every process that the server may depend on has been
+/// running. These are all members, because a proxy may know only one, and the applications that the
+/// server calls. Unlike in `Health`, the server's clients may start and stop.
 fn undisturbed_since(history: &History, server: MemberIndex, until: Time) -> Option<Time> {
     let callees = &history.app_on(server)?.callees;
     let facts = history.facts();
-    // After these, a watch may never learn that its connection is gone.
+    // After a power loss or a broken connection, a watch may never learn that its connection is
+    // gone.
     if facts.processes.power_losses.iter().any(|(at, _)| *at < until)
         || facts.faults.instant.iter().any(|fault| fault.at < until)
     {

@@ -1,8 +1,8 @@
-//! Checks what the model of keys does not know about responses: the IDs and the term in their
-//! headers, and the status codes of refusals.
+//! Checks the parts of responses that the model of keys does not cover: the IDs and the term in
+//! their headers, and the status codes of refusals.
 //!
 //! Within one process, revision and term never decrease. A member keeps its cluster ID and its
-//! member ID for as long as it keeps its data, and no two members have the same.
+//! member ID for as long as it keeps its data, and no two members have the same IDs.
 
 #[cfg(test)]
 mod tests;
@@ -49,8 +49,8 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     report.finish()
 }
 
-/// Checks the codes of refusals, by which clients decide whether to retry. A history names a code
-/// only if it is not the expected one.
+/// Checks the status codes of refusals, by which clients decide whether to retry. A history records
+/// a code only if the code is unexpected.
 fn status_codes(history: &History, report: &mut Report) {
     let (mut refusals, not_primary) = (0, with_code("Unknown", NOT_PRIMARY));
     for operation in &history.operations {

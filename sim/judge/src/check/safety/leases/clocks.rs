@@ -28,8 +28,8 @@ impl Clocks {
         Clocks(fast.collect())
     }
 
-    /// The minimum lifetime, on any member's clock, of a lease renewed at `from` and observed by
-    /// `to`.
+    /// The shortest real time that a TTL can last on any member's clock, for a lease that is
+    /// renewed at `from` and observed by `to`.
     pub fn at_least(&self, ttl: Duration, from: Time, to: Time) -> Duration {
         let meanwhile = self.0.iter().filter(|fast| fast.from <= to && from <= fast.to);
         let ppm = meanwhile.map(|fast| fast.ppm).max().unwrap_or(0);

@@ -10,7 +10,8 @@ use crate::check::health::{Health, Needs};
 use crate::check::liveness::{self, Unmet};
 use crate::check::report::Report;
 
-/// The last list of leases that the runner got while it waited for them, and when it began to wait.
+/// The last list of leases that the runner got while it waited for expiries at the end of the run:
+/// when the wait began, the request, and the listed IDs.
 fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
     let wait = history.waits.iter().rfind(|it| it.what == Awaited::Expiry)?;
     let mut during = history.operations.iter().rev().filter(|it| it.invoked >= wait.from);
@@ -20,7 +21,7 @@ fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
     })
 }
 
-/// Checks each answer that shows a lease, and the list at the end of the run.
+/// Checks each response that shows a lease alive, and the list of leases at the end of the run.
 pub(super) fn check(
     history: &History,
     lives: &[Life<'_>],
@@ -44,7 +45,7 @@ pub(super) fn check(
     }
 }
 
-/// Checks that a lease could still exist when an answer showed it.
+/// Checks that a lease could still exist when a response showed it alive.
 fn check_sign(
     life: &Life<'_>,
     sign: &LeaseObservation<'_>,
@@ -63,7 +64,8 @@ fn check_sign(
         life.id,
         life.ttl.as_secs()
     );
-    // A new leader renews all leases, so the whole time must pass after a recovery.
+    // A new leader renews all leases, so after a recovery the lease may live for its whole time
+    // again.
     let unmet = Unmet {
         rule: Rule::ExpiredLate,
         operation,
@@ -77,8 +79,8 @@ fn check_sign(
     liveness::check([unmet], health, report);
 }
 
-/// The most that a healthy leader can report to be left of a lease; `None` if it is not known when
-/// its TTL began.
+/// The longest remaining TTL that a healthy leader can report for a lease. `None` if it is not
+/// known when the TTL last began.
 pub(super) fn longest_remaining(
     life: &Life<'_>,
     answer: &Operation,

@@ -21,16 +21,17 @@ pub(super) struct LeaseObservation<'a> {
     pub what: &'static str,
 }
 
-/// An answer that shows that a lease is gone.
+/// A reply that shows that a lease is gone.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End<'a> {
     pub operation: &'a Operation,
     pub what: &'static str,
-    /// A leader change cannot undo this end.
+    /// Whether the end is final. An expiry on the leader's clock alone can be undone by a leader
+    /// change.
     pub is_definite: bool,
 }
 
-/// A lease from an acknowledged grant on, until its id may have been granted again.
+/// One lease, from its acknowledged grant until its ID may have been granted again.
 #[derive(Debug)]
 pub(super) struct Life<'a> {
     pub id: i64,
@@ -39,9 +40,9 @@ pub(super) struct Life<'a> {
     pub renewals: Vec<&'a Operation>,
     /// The unacknowledged renewals, which may have taken effect.
     pub doubtful: Vec<&'a Operation>,
-    /// The revokes that may have ended this grant, and not an earlier one of its id.
+    /// The revocations that may have ended this lease, and not an earlier lease with the same ID.
     pub revokes: Vec<&'a Operation>,
-    /// When its id may have been granted again.
+    /// The earliest time at which the ID may have been granted again.
     pub until: Time,
     pub ends: Vec<End<'a>>,
     pub signs: Vec<LeaseObservation<'a>>,

@@ -1,5 +1,5 @@
-//! Infers the end of leases from lease listings. A member may lag, so a lease missing from its
-//! listing has ended only if that process is known to have applied the grant.
+//! Infers the end of leases from lists of leases. A member may lag, so a lease that is missing from
+//! its list has ended only if that process is known to have applied the grant.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -10,11 +10,11 @@ use detsim_record::{Body, History, Operation};
 use super::life::{End, Life};
 use crate::check::support::sorted;
 
-/// Adds to each lease the first list that shows its end.
+/// Adds to each lease the first list that shows that it has ended.
 pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     let mut coming = Vec::from_iter(lives);
     coming.sort_by_key(|life| Reverse(life.renewals[0].invoked));
-    // A lease that the last list has shown is looked at again only when a list lacks it.
+    // To save time, a lease that was in the last list is examined again only when a list lacks it.
     let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Life<'a>>>::new());
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
@@ -46,7 +46,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     }
 }
 
-/// The last linearizable request that the process which served a list had answered before it.
+/// The last linearizable request that the same process had answered before it served `list`.
 fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
     let started = history.process_of(list)?.started;
     let earlier = history.operations[..list.id.0 as usize].iter().rev();
@@ -58,8 +58,8 @@ fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Oper
     })
 }
 
-/// The IDs of one ascending list that the next lacks. The lists are long and nearly equal, so equal
-/// halves are skipped.
+/// The IDs that are in `last` but not in `next`. Both lists are sorted, long and nearly equal, so
+/// equal halves are skipped.
 fn dropped(last: &[i64], next: &[i64]) -> Vec<i64> {
     match last {
         _ if last == next => Vec::new(),

@@ -1,6 +1,6 @@
-//! Checks the entries that a leader writes about leases by itself. The log shows an early expiry
-//! even if no client asks for the lease in time. A checkpoint must save the TTL that remains, and
-//! later leaders must go by it.
+//! Checks the expiries and checkpoints of leases that a leader writes to the log. The log shows an
+//! early expiry even if no client asks for the lease in time. A checkpoint must save the remaining
+//! TTL, and later leaders must respect it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,8 +48,8 @@ impl Logged<'_> {
         }
     }
 
-    /// The last grant or renewal, of those acknowledged `by` then, that promises a lease beyond
-    /// `end`.
+    /// The last grant or renewal that was acknowledged by the time `by`, and whose TTL reaches
+    /// beyond `end`.
     fn promise<'a>(&self, life: &Life<'a>, by: Time, end: Time) -> Option<&'a Operation> {
         life.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
             let since = self.terms.counts_from(renewal);
@@ -59,9 +59,10 @@ impl Logged<'_> {
 
     fn expiry(&self, life: &Life<'_>, entry: &Committed, report: &mut Report) {
         report.count(&[Rule::ExpiredEarly], 1);
-        // A renewal that is acknowledged after the entry was written has promised the TTL too.
+        // A renewal that is acknowledged after the expiry was logged has also promised the full
+        // TTL.
         let Some(last) = self.promise(life, Time::NEVER, entry.at) else { return };
-        // A client may have seen the same expiry.
+        // If a client has seen this expiry, it has been reported already.
         if !life.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
                 "log entry {} revokes lease {} as expired, although {last} promised the lease a \
@@ -78,7 +79,8 @@ impl Logged<'_> {
         }
     }
 
-    /// From when renewals may have overtaken a checkpoint on its way to the log.
+    /// The earliest time at which the leader can have proposed a checkpoint. Later renewals may
+    /// have overtaken the checkpoint on its way to the log.
     fn proposed(&self, entry: &Committed) -> Time {
         let timeout = self.health.bounds.request_timeout();
         let faults = self.health.during(entry.at.before(timeout), entry.at).map(|it| it.from);
@@ -105,7 +107,8 @@ impl Logged<'_> {
         report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
     }
 
-    /// Until the next renewal, no leader gives a lease more than its checkpoint.
+    /// Checks that no leader reports more time for a lease than its checkpoint saved, until the
+    /// next renewal.
     fn is_heeded(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
         // Before 3.6, members keep checkpoints only in memory by default.
         if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|it| it < 6)) {

@@ -86,8 +86,8 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// Adds to each lease the first read that lacks one of its keys, which no request has deleted. With
-/// a log, the entry of the expiry shows that end.
+/// Adds an end to each lease for the first read that lacks one of its keys, if no request has
+/// deleted that key. This is needed only without a log, which would show the expiry itself.
 fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     let writes = Writes::of(history, |put| put.lease != 0);
     let mut ended = BTreeSet::new();
@@ -111,8 +111,8 @@ fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     }
 }
 
-/// Checks that an ID which a member chooses is free. It is made of the member's ID, the time at
-/// which its process started, and a counter.
+/// Checks that a lease ID which a member chooses is not in use. The ID consists of the member's ID,
+/// the time at which its process started, and a counter. So only a wrong clock can repeat it.
 fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     let is_chosen =
         |operation: &&Operation| matches!(operation.call, Call::LeaseGrant { id: 0, .. });
@@ -189,7 +189,8 @@ fn early(
                 life.ttl.as_secs(),
                 end.what
             );
-            // A lease that is known and has expired still has its granted TTL.
+            // A leader that knows an expired lease still reports its granted TTL. So a granted TTL
+            // of 0 means that the leader does not know the lease.
             let is_unknown =
                 matches!(operation.body(), Some(Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
             let is_unseen = is_unknown && may_lack_grant(operation);
@@ -225,7 +226,7 @@ fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> 
         && !health.leaderships.iter().any(leads)
 }
 
-/// Checks that an ended lease does not come back.
+/// Checks that a lease that has ended does not come back.
 fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
     let knows_all = |end: &&End<'_>| {
         let mut before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
@@ -305,7 +306,7 @@ fn remaining(
     ttl_s: i64,
 ) -> Option<(Rule, String)> {
     let most = life.ttl + health.bounds.lease_extension();
-    // A lease with no time left is `expired-late`.
+    // A lease with no time left is reported by the rule `expired-late` instead.
     let left = expiry::longest_remaining(life, operation, health).filter(|it| !it.is_zero());
     let most = left.map_or(most, |it| it.min(most));
     if ttl_s > most.as_secs() as i64 {
@@ -338,7 +339,7 @@ fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
     completion(operation) == Completion::Refused(refusal)
 }
 
-/// The keys that puts attached to leases, in whichever branch, with whatever outcome.
+/// Each lease with each key that a put may have attached to it, in any branch and with any outcome.
 fn attachments(history: &History) -> BTreeSet<(i64, &Blob)> {
     let all = history.operations.iter().flat_map(|it| puts(&it.call));
     all.filter(|put| put.lease != 0).map(|put| (put.lease, &put.key)).collect()

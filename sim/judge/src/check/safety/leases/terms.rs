@@ -1,8 +1,8 @@
 //! Decides which lease renewals a leader must know about. A leader answers keep-alive and
 //! time-to-live requests without a quorum, so a deposed leader may still answer them.
 //!
-//! Each leader has its own deadline for a lease: a whole TTL from its election, moved by the
-//! renewals that it serves itself. Renewals are not replicated.
+//! Each leader has its own deadline for a lease. The deadline is a whole TTL after the leader's
+//! election, or after the last renewal that this leader served. Renewals are not replicated.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use detsim_record::{
 
 use crate::check::health::Health;
 
-/// The terms that clients observed.
+/// What is known about the raft terms of a run.
 pub(super) struct Terms {
-    /// Per reply term, the latest invocation time of an operation that needed a quorum.
+    /// For each term in a reply, the latest invocation time of an operation that needed a quorum.
     agreed: BTreeMap<u64, Time>,
-    /// The same for writes alone.
+    /// Like `agreed`, but only for writes.
     written: BTreeMap<u64, Time>,
     /// When the leader of each term was elected, if roles are recorded.
     elected: Option<BTreeMap<u64, Time>>,
-    /// For each term, when its leader was started again, and when it served after that.
+    /// For each term, when its leader was restarted, and when that process became ready.
     restarts: BTreeMap<u64, (Time, Time)>,
     /// When the revokes in the log were first applied, if that is recorded.
     applied: BTreeMap<OpId, Time>,
-    /// Whether the exemption for a deposed leader's renewals is granted.
+    /// Whether the exemption `deposed-renewal` is turned on.
     allows_deposed: bool,
     /// The highest term in any reply.
     newest: u64,
-    /// Whether the exemption for what a leader need not know is granted.
+    /// Whether the exemption `stale-leader` is turned on.
     allows_stale: bool,
 }
 
@@ -86,14 +86,15 @@ impl Terms {
         terms
     }
 
-    /// Whether the log shows that a revoke had had its effect when a grant was requested.
+    /// Whether the log shows that a revocation had been applied before a grant was requested.
     pub fn was_applied_before(&self, revoke: &Operation, grant: &Operation) -> bool {
         self.applied.get(&revoke.id).is_some_and(|at| *at < grant.invoked)
     }
 
-    /// From when a grant or renewal gives its TTL under every later leader. That is its invocation,
-    /// unless a deposed leader has served it: the successor counts from its own election. Without
-    /// recorded roles, the election may have come right after the old term's last quorum.
+    /// The time from which every later leader must count the TTL of a grant or renewal. This is its
+    /// invocation, unless a deposed leader served it: the successor then counts from its own
+    /// election. Without recorded roles, that election may have come right after the old term's
+    /// last operation with a quorum.
     pub fn counts_from(&self, renewal: &Operation) -> Time {
         let served = term(renewal);
         if !self.allows_deposed || !matches!(renewal.call, Call::LeaseKeepAlive { .. }) {
@@ -114,7 +115,8 @@ impl Terms {
         !is_alone || !self.allows_stale || self.is_in(renewal, term(answer))
     }
 
-    /// Whether `answer` reports a TTL in an earlier term than that of a lease's `end`.
+    /// Whether `answer` is a response about a TTL from an earlier term than the response that
+    /// showed the lease's `end`.
     pub fn is_deposed(answer: &Operation, end: &Operation) -> bool {
         matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(end)
     }
@@ -132,10 +134,10 @@ impl Terms {
             .is_some_and(|&(started, ready)| started <= answer.completed && answer.invoked <= ready)
     }
 
-    /// Whether `answer` may come from a new leader that does not know yet that the lease's
-    /// `grant` is committed. A reply has the term of the last applied entry, so it cannot tell that
-    /// itself. But then its term is over, and no write of the grant's term has followed the grant,
-    /// which would have told the followers.
+    /// Whether `answer` may come from a new leader that does not know yet that the lease's `grant`
+    /// is committed. A reply has the term of the last applied entry, so the reply alone cannot show
+    /// this. But in that case the reply's term is over, and the grant was the last write of its
+    /// term, because a later write would have told the followers of the commit.
     fn is_of_new_leader(&self, grant: &Operation, answer: &Operation) -> bool {
         let has_none_after = |latest: &BTreeMap<u64, Time>, op: &Operation| {
             latest.range(..=term(op)).all(|(_, invoked)| *invoked <= op.completed)

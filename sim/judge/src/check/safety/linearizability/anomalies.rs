@@ -1,8 +1,8 @@
 //! Names the anomalies in a history that is not linearizable, and cites the write that each is
 //! about. The names are those of Adya (1999) and of Jepsen's Elle.
 //!
-//! An anomaly is evident from the requests and answers alone, in whatever order they took effect.
-//! So it also decides a history on which the search has given up.
+//! An anomaly is evident from the requests and responses alone, in whatever order they took effect.
+//! So an anomaly also decides a history on which the search has given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +14,17 @@ use detsim_spec::requests::{Step, compared_version, deletions, taken};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::writes::Writes;
 
-/// Returns one violation for each wrong answer. Where the pass could only say that an answer is
-/// wrong, its anomaly replaces that. With a log, only a write that it lacks counts as lost.
+/// Returns one violation for each wrong response. If `found` says only that a response is wrong, a
+/// named anomaly of that response replaces it. With a log, a write counts as lost only if the log
+/// lacks it.
 pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) -> Vec<Violation> {
     let is_vague =
         |violation: &Violation| matches!(violation.rule, Rule::WrongReply | Rule::WrongRevision);
     let first = found.iter().min_by_key(|violation| violation.evidence.at);
     if let Some(refused) = first.filter(|it| is_vague(it)).and_then(|it| suspect(history, it)) {
         let clause = format!(". The wrong responses began after {refused} was refused");
-        // A headline compares the first operation with the last, so those keep their places.
+        // The report's headline compares the first cited operation with the last, so insert the
+        // refused write between them.
         for violation in
             found.iter_mut().filter(|it| is_vague(it) || it.evidence.operations.len() > 1)
         {
@@ -40,7 +42,8 @@ pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) 
     all
 }
 
-/// The last write that was refused between a member's last right answer and the first wrong one.
+/// The last write that was refused between a member's last correct response and its first wrong
+/// response. That write may have been applied after all.
 fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation> {
     let wrong = &history.operations[first.evidence.operations.last()?.0 as usize];
     let earlier = history
@@ -106,7 +109,7 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     found
 }
 
-/// The violation, if no request that may have taken effect has written a pair's value.
+/// Reports a value that a read shows, if no request that may have taken effect has written it.
 fn unsourced(
     history: &History,
     writes: &Writes<'_>,
@@ -136,7 +139,8 @@ fn unsourced(
     }
 }
 
-/// A violation that is a `fact` about a wrong answer and its cause.
+/// A violation whose text is the `wrong` operation, then `fact`, then the operation that is its
+/// `cause`.
 fn between(rule: Rule, wrong: &Operation, fact: &str, cause: &Operation) -> Violation {
     let explanation = format!("{wrong} {fact} {cause}");
     Violation { rule, evidence: Evidence::of(&[cause, wrong]), explanation }

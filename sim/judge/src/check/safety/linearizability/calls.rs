@@ -14,7 +14,7 @@ struct ListEntry<T> {
     at: T,
 }
 
-/// The calls and returns of operations that are not placed yet.
+/// The calls and returns of the operations that the search has not placed yet.
 pub struct Calls<T = u64> {
     nodes: Vec<ListEntry<T>>,
     /// The nodes of each operation's call and return.
@@ -22,8 +22,8 @@ pub struct Calls<T = u64> {
 }
 
 impl<T: Copy + Ord> Calls<T> {
-    /// Builds the list from invocation and return times. At equal times calls come before returns,
-    /// since intervals are closed. `never` is later than all of them.
+    /// Builds the list from invocation and return times. At equal times, calls come before returns,
+    /// since intervals are closed. `never` must be later than all these times.
     pub fn new(intervals: impl Iterator<Item = (T, T)>, never: T) -> Calls<T> {
         let mut events: Vec<(T, bool, u32)> = Vec::new();
         for (item, (invoked, returned)) in (0..).zip(intervals) {
@@ -64,7 +64,7 @@ impl<T: Copy + Ord> Calls<T> {
         nodes.filter(|at| !self.nodes[*at].is_return).map(|at| self.nodes[at].item)
     }
 
-    /// Takes an operation out.
+    /// Removes an operation's call and return from the list.
     pub fn lift(&mut self, item: u32) {
         let (call, return_) = self.ends[item as usize];
         for at in [call, return_] {

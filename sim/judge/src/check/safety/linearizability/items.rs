@@ -12,7 +12,7 @@ use detsim_spec::requests::{has_changes, puts, ranges};
 
 use crate::check::report::Violation;
 
-/// An operation to place.
+/// An operation that the search places in the linear order.
 #[derive(Clone, Debug)]
 pub(super) struct Item<'a> {
     /// The operation; `None` for the expiry of a lease or an automatic compaction.
@@ -47,7 +47,7 @@ pub(super) struct Items<'a> {
     pub required: Vec<Item<'a>>,
     /// Operations that may be placed, in invocation order.
     pub optional: Vec<Item<'a>>,
-    /// Outcomes that no state can explain.
+    /// The violations for outcomes that no state can explain.
     pub impossible: Vec<Violation>,
 }
 
@@ -103,8 +103,8 @@ pub(super) fn items(history: &History) -> Items<'_> {
     items
 }
 
-/// The revisions of the compactions that would explain what clients were told. A server that
-/// compacts by itself leaves no operation in the history.
+/// The revisions of the compactions that would explain the errors and cancellations that clients
+/// got. They must be guessed, because an automatic compaction leaves no operation in the history.
 fn shown_compactions(history: &History) -> BTreeSet<i64> {
     let cancellations = history.watched.iter().map(|it| it.message.compact_revision);
     let mut shown: BTreeSet<i64> = cancellations.collect();

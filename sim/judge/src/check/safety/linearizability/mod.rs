@@ -1,9 +1,9 @@
 //! Linearizability of keys and leases: every acknowledged operation took effect once, at one moment
 //! between its invocation and its return, with exactly the reply that the model gives.
 //!
-//! One pass compares every answer with the model, in one order. That is the order of the raft log
-//! if the run has one, and otherwise one that a search finds. If the search runs out of steps, the
-//! run is undecided. `anomalies` then names what the pass has found, as Jepsen would.
+//! One pass compares every reply with the model. It follows the order of the raft log if the run
+//! has one, and otherwise an order that a search finds. If the search runs out of steps, the run is
+//! undecided. If the pass fails, `anomalies` names the anomaly, as Jepsen would.
 
 mod anomalies;
 pub(in crate::check) mod calls;
@@ -30,7 +30,7 @@ use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
 
-/// An operation has a place in a linear order, and the model's reply there.
+/// The rules that are checked for each operation that gets a place in the linear order.
 const ORDER: &[Rule] = &[
     Rule::StaleRead,
     Rule::LostWrite,
@@ -40,9 +40,9 @@ const ORDER: &[Rule] = &[
     Rule::UnwrittenValue,
     Rule::LostUpdate,
 ];
-/// The search budget per operation of the search for the longest order.
+/// How many steps the search for the longest order may take for each operation.
 const STEPS_PER_OPERATION: u64 = 200;
-/// The floor of that reduced budget.
+/// The search for the longest order may always take this many steps.
 const STEPS_MIN: u64 = 200_000;
 
 /// The report, and the order of effects for the other checkers.
@@ -50,7 +50,7 @@ pub(in crate::check) struct Outcome {
     pub report: CheckReport,
     /// `None` if no order is known.
     pub timeline: Option<Timeline>,
-    /// Why the raft log does not give the order, if it does not.
+    /// Why the raft log could not be used for the order. `None` if it was used.
     pub without_log: Option<String>,
 }
 
@@ -89,7 +89,8 @@ pub(in crate::check) fn check(
         }
         Err(_) => by_search(history, steps, &mut violations, &mut report),
     };
-    // The local answers of an external cluster may count the writes of its other clients.
+    // On an external cluster, serializable responses may include the writes of clients that are not
+    // in the history.
     if violations.is_empty() && history.external.is_none() {
         violations = regressions::find(history, timeline.as_ref());
     }
@@ -113,7 +114,7 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
     Some(LongestOrder { placed, blocked: blocked?, is_proven })
 }
 
-/// Reports a limit that the model does not have.
+/// Notes as not checked that some member has a lower `--max-txn-ops` than the model.
 fn uncovered(history: &History, report: &mut Report) {
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
         report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
@@ -123,12 +124,12 @@ fn uncovered(history: &History, report: &mut Report) {
 /// The result of a search over the history alone.
 #[derive(Debug)]
 pub(in crate::check) enum Decision {
-    /// A linearization exists. The timeline is `None` if the step budget ran out before deciding
-    /// whether another order explains all observations.
+    /// A linearization exists. The timeline is `None` if the search ran out of steps before
+    /// deciding whether another order explains all observations.
     Linearizable(Option<Box<Timeline>>),
     /// No linearization exists.
     Violated(Vec<Violation>),
-    /// The step budget ran out.
+    /// The search ran out of steps.
     Undecided,
 }
 
@@ -174,8 +175,8 @@ fn by_search(
     }
 }
 
-/// Searches first for an order that also explains all other observations and, failing that, for any
-/// order.
+/// Searches first for an order that also explains the watch events and serializable reads. If that
+/// fails, searches for any linearization.
 fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     if !items.impossible.is_empty() {
         return Decision::Violated(items.impossible.clone());
@@ -194,7 +195,8 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
         Found::Order(order) => {
             let mut timeline = is_contradicted.then(|| timeline(&order));
             if let Some(timeline) = &mut timeline {
-                // No other guess explains the observations either, so none may excuse them.
+                // No other order explains the observations either, so a guessed revision must not
+                // excuse a wrong event or read.
                 timeline.forget_doubts();
             }
             Decision::Linearizable(timeline)

@@ -19,7 +19,7 @@ pub(super) struct Observed {
     seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
     /// The highest revision that any client saw.
     pub newest: i64,
-    /// The serializable reads, by the revision that they were answered at.
+    /// The serializable reads, by the revision in their headers.
     local_reads: BTreeMap<i64, Vec<(Call, Reply)>>,
     /// For each revision, pairs of keys in the order in which a watch got their events.
     orders: BTreeMap<i64, BTreeSet<(Blob, Blob)>>,
@@ -59,7 +59,7 @@ impl RevisionRanges {
 #[derive(Clone, Debug)]
 struct Seen {
     kv: KeyValue,
-    /// The value was left out.
+    /// Whether the response left out the value, because of `keys_only`.
     is_stripped: bool,
 }
 
@@ -117,7 +117,7 @@ impl Observed {
         observed
     }
 
-    /// Whether a serializable read names a revision to read at.
+    /// Whether any serializable read asks for a past revision.
     pub fn reads_past(&self) -> bool {
         self.local_reads.values().flatten().flat_map(|it| ranges(&it.0)).any(|it| it.revision > 0)
     }

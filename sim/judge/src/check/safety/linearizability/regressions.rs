@@ -1,6 +1,7 @@
-//! Finds linearizable operations that return an older revision than any operation that completed
-//! before they began. The search would report only the first of them, and might run out of steps
-//! before it. It also takes no account of what serializable reads and other local answers show.
+//! Finds linearizable operations that return an older revision than some operation that completed
+//! before they began. The search would report only the first such operation, and might run out of
+//! steps before reaching it. The search also ignores the revisions that serializable reads and
+//! other local responses show.
 
 use detsim_record::{History, Operation, Reply, Rule, words};
 
@@ -9,8 +10,9 @@ use super::items::met;
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::real_time::HighestRevisions;
 
-/// One violation for each such operation. A local answer counts as an earlier operation only if
-/// `timeline` allows its revision, because otherwise that answer is the wrong one.
+/// Returns one violation for each operation whose revision goes back. A local response counts as
+/// the earlier operation only if `timeline` allows its revision, because otherwise the local
+/// response is the wrong one.
 pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violation> {
     let answered = history.operations.iter().filter_map(|it| Some((it, it.reply()?)));
     let shown = answered.clone().filter(|(earlier, reply)| {

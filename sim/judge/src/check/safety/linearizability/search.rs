@@ -1,16 +1,18 @@
-//! The linearizability search of Wing, Gong and Lowe: depth first over the operations that real
-//! time allows next, lifting placed operations out of a list of calls and returns, and memoizing
+//! The linearizability search of Wing, Gong and Lowe. It goes depth first over the operations that
+//! real time allows next, removes placed operations from a list of calls and returns, and memoizes
 //! visited states.
 //!
-//! Three rules prune it. A matching operation that changes nothing is placed at once. A reply fixes
-//! the revision it ran at, so the state never advances past a revision that an unplaced operation
-//! needs. An operation of unknown outcome is tried only to fill a missing revision, or to change a
-//! lease or compaction that blocks a candidate; the likeliest is tried first.
+//! Three rules prune the search:
+//! * An operation that matches the state and changes nothing is placed at once.
+//! * A reply fixes the revision at which its operation ran, so the state never advances past a
+//!   revision that an unplaced operation needs.
+//! * An operation of unknown outcome is tried only to fill a missing revision, or to change a lease
+//!   or compaction that blocks a candidate. The likeliest is tried first.
 //!
-//! The set of placed operations and the keys are each identified by a 128-bit hash sum. That set
-//! also decides which leases exist and what is compacted; no item reads a lease's TTL. Unless one
-//! reads an earlier revision, only the live keys count, so that all orders of some expiries lead to
-//! one state.
+//! A state is identified by two 128-bit hash sums, over the placed operations and over the keys.
+//! The placed operations also determine which leases exist and what is compacted, and no item reads
+//! a lease's TTL. Unless an item reads a past revision, only the live keys are hashed, so that all
+//! orders of the same expiries lead to one state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -31,7 +33,7 @@ pub(super) enum Found {
     Order(Vec<usize>),
     /// No linearization exists. The obstacle stopped the longest attempt.
     Nothing(Obstacle),
-    /// The step budget ran out.
+    /// The search ran out of steps.
     OutOfSteps,
 }
 
@@ -59,10 +61,12 @@ pub(super) fn search(
     Search::new(items, model, observed).run(steps)
 }
 
-/// The longest order of items that have no complete one, as indexes like those of `Found::Order`.
+/// The longest partial order of items that have no complete order, as indexes like those of
+/// `Found::Order`.
 ///
-/// `search` gives up before it passes a revision that a later operation needs, though the
-/// operations up to that one may well have an order. This goes on until real time requires it.
+/// `search` backtracks before it passes a revision that a later operation needs, although the
+/// operations before that one may well have an order. This function continues until real time
+/// forces it to place that operation.
 pub(super) fn longest(
     items: &Items<'_>,
     model: Model,
@@ -102,18 +106,18 @@ struct Search<'a> {
     calls: Calls<Moment>,
     /// Required items, sorted by the highest revision at which they can run.
     by_due: Vec<usize>,
-    /// All before this in `by_due` are placed.
+    /// The index into `by_due` before which all items are placed.
     due: usize,
     is_placed: Vec<bool>,
-    /// Optional items that may put a key.
+    /// For each key, the optional items that may put it.
     putters: BTreeMap<&'a Blob, Vec<usize>>,
-    /// Required items not yet placed.
+    /// The number of required items that are not placed yet.
     left: usize,
     path: Vec<Step>,
     choices: Vec<Choice>,
     /// Hash sums of the placed operations and of the keys.
     sums: (u128, u128),
-    /// Whether a request names a revision to read at.
+    /// Whether any request reads at a past revision.
     reads_past: bool,
     /// The sums and the revision of each state that was reached.
     visited: BTreeSet<((u128, u128), i64)>,
@@ -404,8 +408,9 @@ impl<'a> Search<'a> {
         quiet
     }
 
-    /// An optional item's priority; higher is tried sooner. Overdue lease expiries come first, by
-    /// deadline; then operations, most recently invoked first; then expiries that are not yet due.
+    /// An optional item's priority; higher is tried sooner. Lease expiries that are overdue come
+    /// first, by deadline. Then come operations, the most recently invoked first, and last the
+    /// expiries that are not yet due.
     fn likelihood(&self, item: usize, until: Moment) -> (u8, u64) {
         let item = self.item(item);
         match item.operation {
@@ -436,7 +441,7 @@ impl<'a> Search<'a> {
         self.lift(item, mark);
     }
 
-    /// Takes an item out of the list.
+    /// Records that an item, which the model has applied since `mark`, is placed.
     fn lift(&mut self, item: usize, mark: Checkpoint) {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
@@ -453,7 +458,8 @@ impl<'a> Search<'a> {
     /// What the newest revision adds to the hash sum of the keys.
     fn hash_of_changes(&self) -> u128 {
         let revision = self.model.revision();
-        // With the revision in its hash, a pair that is replaced does not cancel out.
+        // If past revisions are read, they are part of the state. Hashing the revision with each
+        // pair keeps a replaced pair from cancelling out.
         let salt = if self.reads_past { revision as u64 } else { 0 };
         let hash_of = |kv| mix(BuildHasherDefault::<DefaultHasher>::new().hash_one(kv), salt);
         let hash = |key, at| self.model.get_at(key, at).map_or(0, hash_of);
@@ -463,7 +469,7 @@ impl<'a> Search<'a> {
         keys.into_iter().map(difference).fold(0, u128::wrapping_add)
     }
 
-    /// Takes the last step back.
+    /// Undoes the last step.
     fn unlift(&mut self) {
         let step = self.path.pop().expect("there is a step to undo");
         self.model.undo(step.mark);
@@ -490,7 +496,8 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// No required item can go next: records the one that returns first as the obstacle.
+    /// Records an obstacle when no required item can go next. It blames the item that returns
+    /// first.
     fn note_stuck(&mut self, callable: &[usize]) {
         let urgent = callable.iter().min_by_key(|&&item| self.items.required[item].returned);
         let Some(&item) = urgent else {
@@ -542,8 +549,8 @@ enum Effect {
     /// The result contradicts the history.
     Contradicts,
     Nothing,
-    /// Changes leases or the compact revision, without a new revision.
+    /// The operation changes leases or the compact revision, without a new revision.
     Quiet,
-    /// Creates a revision.
+    /// The operation creates a revision.
     Revision,
 }

@@ -17,7 +17,7 @@ pub(in crate::check) enum Basis {
     Search,
     /// The raft log, although replies contradict it.
     Log,
-    /// The revisions that answers name. The order of the changes within one revision is unknown.
+    /// The revisions in the responses. The order of the changes within one revision is unknown.
     Revisions,
 }
 
@@ -33,7 +33,7 @@ impl Basis {
     }
 }
 
-/// The order of effects.
+/// The order in which the operations took effect.
 #[derive(Clone, Debug)]
 pub(in crate::check) struct Timeline {
     /// The state at the end, with all history.
@@ -42,13 +42,14 @@ pub(in crate::check) struct Timeline {
     pub basis: Basis,
     /// What each entry has done, if the order is that of a log.
     pub effects: Vec<Effect>,
-    /// The earliest time at which each revision can have existed, from 1 on. A skipped revision has
-    /// the time of the next listed one.
+    /// The earliest time at which each revision can have existed, from revision 1 on. A revision
+    /// that is not listed has the time of the next listed revision.
     earliest_time: Vec<(i64, Time)>,
     /// Actual and possible compactions: the revision and the earliest time.
     compactions: Vec<(i64, Time)>,
     compacted_to: i64,
-    /// Unobserved revisions that the search filled with an optional item.
+    /// The revisions that no client saw, and that the search filled with an operation of unknown
+    /// outcome.
     doubtful: BTreeSet<i64>,
 }
 
@@ -81,22 +82,23 @@ impl Timeline {
         }
     }
 
-    /// Marks a revision as an unobserved guess: an optional item was placed there.
+    /// Marks a revision as a guess: no client saw it, and the search placed an optional item there.
     pub fn mark_uncertain(&mut self, revision: i64) {
         self.doubtful.insert(revision);
     }
 
-    /// Takes every guess for a fact.
+    /// Treats every guessed revision as certain.
     pub fn forget_doubts(&mut self) {
         self.doubtful.clear();
     }
 
-    /// Whether what happened at the revision is only one of several explanations.
+    /// Whether the change at the revision is a guess, so that another change may have happened
+    /// instead.
     pub fn is_uncertain(&self, revision: i64) -> bool {
         self.doubtful.contains(&revision)
     }
 
-    /// Whether the state at the revision is the only one that explains what was answered.
+    /// Whether no change up to the revision is a guess.
     pub fn is_certain_at(&self, revision: i64) -> bool {
         self.doubtful.first().is_none_or(|first| *first > revision)
     }

@@ -27,11 +27,11 @@ use crate::check::support::replay::Replay;
 pub(super) struct WitnessResult {
     /// The order that the log claims.
     pub timeline: Timeline,
-    /// Contradictions of that order; empty if it is verified.
+    /// The violations that contradict this order. Empty if the order is verified.
     pub violations: Vec<Violation>,
-    /// Operations that were placed in the order.
+    /// The number of operations that were placed in the order.
     pub placed: usize,
-    /// Log entries applied.
+    /// The number of log entries that were applied.
     pub entries: usize,
 }
 
@@ -81,7 +81,8 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
     Ok(entries)
 }
 
-/// An operation's position in the final order: entry number `gap` itself, or the gap before it.
+/// An operation's position in the final order. If `is_entry`, it is the log entry at position
+/// `gap`. Otherwise it is in the gap before that entry.
 #[derive(Clone, Copy)]
 struct Placed {
     gap: usize,
@@ -101,13 +102,16 @@ struct Pass<'a> {
     latest: Vec<Moment>,
     /// The latest invocation time among the operations of applied entries.
     earliest: Moment,
-    /// Reads, by the revision that they claim, the next one last.
+    /// The reads that are not yet open, sorted by the revision in their replies. The next read is
+    /// at the end.
     reads: Vec<&'a Operation>,
-    /// Refused requests by invocation, the next one last.
+    /// The refused requests that are not yet open, sorted by invocation. The next request is at the
+    /// end.
     refused: Vec<&'a Operation>,
     /// Operations ready to place, by invocation, each with its mismatch in the last gap tried.
     open: Vec<(&'a Operation, Option<Disagreement>)>,
-    /// All unlogged operations by return; those before `next_return` are settled.
+    /// All operations without a log entry, sorted by return. Those before `next_return` are
+    /// settled.
     by_return: Vec<&'a Operation>,
     next_return: usize,
     is_settled: Vec<bool>,
@@ -172,7 +176,8 @@ impl<'a> Pass<'a> {
                 && operation.call.is_mutation()
                 && operation.reply().is_some()
             {
-                // Entries that are matched by content may have gone to an equal request.
+                // Entries are matched to requests by content, so this write's entry may have been
+                // given to an equal request.
                 let may_be_own = |entry: &Committed| {
                     (operation.invoked..=operation.completed).contains(&entry.at)
                         && matches!(&entry.command, Command::Client(it) if *it == operation.call)
@@ -336,7 +341,8 @@ impl<'a> Pass<'a> {
         self.push(operation, gap, false);
     }
 
-    /// Why the present state does not fit the outcome, if it does not.
+    /// How the outcome of an operation without a log entry differs from the model's in the current
+    /// state. `None` if they agree.
     fn mismatch(&self, unlogged: &Operation) -> Option<Disagreement> {
         let model = &self.timeline.model;
         let call = &unlogged.call;
@@ -348,8 +354,9 @@ impl<'a> Pass<'a> {
         model.disagreement(call, &result, completion(unlogged))
     }
 
-    /// The entry at `position` has advanced the revision. Unplaced reads of the old revision go
-    /// into its last gap if their content is right, so that `real_time` reports them.
+    /// Handles the reads of the old revision that are still unplaced after the entry at `position`
+    /// has made a new revision. A read with correct content goes into the old revision's last gap,
+    /// so that `real_time` reports it as stale.
     fn close_revision(&mut self, position: usize) {
         for (unlogged, mismatch) in std::mem::take(&mut self.open) {
             let Completion::Answered(reply) = completion(unlogged) else {
@@ -376,7 +383,8 @@ impl<'a> Pass<'a> {
 
     /// Reports the unlogged operations still unplaced at the end of the log.
     fn flush(&mut self) {
-        // A wrong reply holds up the operations after it, which may be right.
+        // A wrong reply blocks the operations after it, which may be correct. So remove the wrong
+        // replies and try again.
         loop {
             let wrong: Vec<_> = self.open.extract_if(.., |it| it.1.is_some()).collect();
             if wrong.is_empty() {

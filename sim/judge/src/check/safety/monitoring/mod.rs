@@ -24,10 +24,10 @@ use detsim_spec::deadlines::TIMER_DELAY;
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";
 
-/// A scrape that one process has answered.
+/// A request for `/metrics`, with the metrics in its response.
 type Scrape<'a> = (&'a Operation, &'a Metrics);
 
-/// Checks the pages that members have served.
+/// Checks the metrics and health checks that members have served.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Monitoring);
     let is_simulated = internals.is_some_and(|it| !it.is_inferred);
@@ -65,7 +65,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             let answered = calls.iter().filter(|(_, process)| *process == Some(began));
             revision(scrape, answered.map(|(call, _)| *call), &mut report);
             leadership(scrape, &roles, &mut report);
-            // A real server changes while it writes the page.
+            // A real server keeps running while it writes its metrics, so they need not agree with
+            // each other.
             if let Some(state) = roles.last().filter(|it| is_simulated && it.at < page.invoked) {
                 gauges(scrape, state, &mut report);
             }
@@ -91,7 +92,7 @@ fn has_revision(call: &Call) -> bool {
         || matches!(call, Call::Range(range) if !range.streamed)
 }
 
-/// A health check does not fail for an alarm that it was told to exclude.
+/// Checks that a health check does not fail for an alarm that the request excludes.
 fn exclusions(page: &Operation, report: &mut Report) {
     let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(page) else { return };
     report.count(&[Rule::WrongPage], 1);
@@ -101,7 +102,8 @@ fn exclusions(page: &Operation, report: &mut Report) {
     }
 }
 
-/// A gauge that counts things goes below zero if one is subtracted twice.
+/// Checks that gauges which count things are not negative, as they become if an item is subtracted
+/// twice.
 fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
     for name in
         [WATCHERS, "etcd_debugging_mvcc_watch_stream_total", "etcd_server_proposals_pending"]
@@ -116,7 +118,8 @@ fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
 fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
     report.count(&[Rule::CallsMiscounted], before.counters.len());
     for (series, was) in &before.counters {
-        // A series may end, as those of a removed peer do. One of gRPC's is left out while it is 0.
+        // A series may disappear, as those of a removed peer do. But a missing series of gRPC means
+        // 0.
         let is = after.counters.get(series).unwrap_or(if series.starts_with("grpc_") {
             &0
         } else {
@@ -129,7 +132,8 @@ fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &m
     }
 }
 
-/// The revision lies between those in the headers of the same process.
+/// Checks that the revision gauge lies between the revisions that the same process returned before
+/// and after the scrape.
 fn revision<'a>(
     (page, metrics): Scrape<'_>,
     mut answered: impl Iterator<Item = &'a Operation>,
@@ -152,9 +156,9 @@ fn revision<'a>(
     }
 }
 
-/// The raft states that a process, which `began` then, can have acted on during an operation, the
-/// last one first. A real server acts on a state after it has logged it, and much later if a fault
-/// holds it up.
+/// The raft states that a process can have acted on during an operation, newest first. `began` is
+/// when the process started. A real server acts on a state some time after it has logged the state,
+/// and much later if a fault delays it.
 pub(super) fn roles<'a>(
     history: &History,
     internals: &'a Internals,
@@ -172,7 +176,8 @@ pub(super) fn roles<'a>(
     let states =
         &internals.raft[..internals.raft.partition_point(|it| it.at <= operation.completed)];
     let (before, since) = states.split_at(states.partition_point(|it| it.at < began));
-    // The last state of the process before is recorded at its end, which may be the same instant.
+    // The last state of the previous process is recorded when that process ends, which may be the
+    // instant at which this one starts.
     let ended = before.iter().rfind(|it| it.member == member).map(|it| it.incarnation);
     let own = since.iter().rev().filter(|it| it.member == member && Some(it.incarnation) != ended);
     let during = own.clone().take_while(|it| it.at >= from).count();
@@ -200,7 +205,7 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
     }
 }
 
-/// Gauges agree with each other, and with the member's raft `state` before the scrape.
+/// Checks that gauges agree with each other, and with the member's raft `state` before the scrape.
 fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     const COMMITTED: &str = "etcd_server_proposals_committed_total";
     let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
@@ -233,7 +238,8 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     }
 }
 
-/// Whether the body of a health check that has passed says so, and names the checks it should.
+/// Whether the body of a successful health check says that it passed, and lists the expected
+/// checks.
 fn is_passing(target: &str, body: &str) -> bool {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let has = |setting: &str| query.split('&').any(|it| it == setting);
@@ -252,7 +258,8 @@ fn is_passing(target: &str, body: &str) -> bool {
     }
 }
 
-/// A health check has passed.
+/// Checks a successful health check: its body must be right, and its member must have had a leader
+/// if the check needs one.
 fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
     let (Call::Http { path }, Some(Body::Page(body))) = (&page.call, page.body()) else {
         return;

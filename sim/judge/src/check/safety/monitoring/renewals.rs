@@ -1,5 +1,5 @@
 //! Checks that a keep-alive which its client has cancelled is not counted as `Unavailable`. etcd's
-//! alerts take that code for a failure of the cluster.
+//! alerts treat that code as a failure of the cluster.
 
 use detsim_record::{Call, History, Operation, Rule, Time};
 
@@ -11,7 +11,7 @@ use detsim_spec::outcomes::is_client_timeout;
 pub(crate) const UNAVAILABLE: &str =
     "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";
 
-/// Checks a scrape of a process that `began` then, and has had one leader since it was `led`.
+/// Checks one scrape. The process started at `began`, and has had the same leader since `led`.
 pub(super) fn check(
     history: &History,
     (page, metrics): Scrape<'_>,
@@ -19,7 +19,8 @@ pub(super) fn check(
     report: &mut Report,
 ) {
     let Some(counted) = metrics.sum(UNAVAILABLE) else { return };
-    // A fault can keep a cancellation from the member, or the member's error from its client.
+    // A fault can keep the client's cancellation from reaching the member, or the member's error
+    // from reaching the client.
     let mut faults = history.facts().faults.all().filter(|(at, _)| *at <= page.completed);
     let is_disturbed = faults.any(|(_, fault)| {
         fault.members.contains(&page.member)

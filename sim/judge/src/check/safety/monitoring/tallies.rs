@@ -6,11 +6,12 @@ use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time};
 use super::Scrape;
 use crate::check::report::{Evidence, Report};
 
-/// Series, and what an operation adds to their sum if it succeeds.
+/// A selector for some series, and the amount that a successful operation adds to their sum.
 struct Tally {
     selector: &'static str,
     adds: fn(&Operation) -> usize,
-    /// Nothing else adds to it: no other member's client, and no call that is not recorded.
+    /// Whether only this member's recorded operations add to the sum, so that it has an upper bound
+    /// too.
     is_exact: bool,
 }
 
@@ -88,10 +89,11 @@ fn read_bytes(operation: &Operation) -> usize {
     range.kvs.iter().map(|kv| kv.key.0.len() + kv.value.0.len()).sum()
 }
 
-/// The operations of one member's clients.
+/// What the operations on one member add to each of `TALLIES`.
 pub(super) struct Tallies<'a> {
     added: Vec<(&'a Operation, [usize; TALLIES.len()])>,
-    /// When a watch was invoked, when it received events, and how many.
+    /// For each watch response: when the watch was invoked, when the response arrived, and its
+    /// number of events.
     events: Vec<(Time, Time, usize)>,
 }
 
@@ -112,8 +114,8 @@ impl<'a> Tallies<'a> {
         }
     }
 
-    /// Checks a scrape of a process that `began` then. Only a page that `is_whole` must have the
-    /// series whose names begin with `etcd_`, which releases add and drop.
+    /// Checks a scrape of a process that started at `began`. Releases add and drop series whose
+    /// names begin with `etcd_`, so those series are required only if `is_whole`.
     pub fn check(
         &self,
         (page, metrics): Scrape<'_>,

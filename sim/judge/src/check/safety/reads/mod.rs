@@ -46,7 +46,7 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// The reply is the state at its revision, and that revision was committed.
+/// Checks that a reply shows the state at its revision, and that this revision was committed.
 fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Report) {
     let wrong = match completion(operation) {
         Completion::Answered(reply) => answered(operation, reply, known),
@@ -87,8 +87,8 @@ fn answered(
     Some(model.disagreement(call, &result, Completion::Answered(reply))?.text)
 }
 
-/// Why a refusal is unjustified, if it is. The member's state lies between its floor and
-/// the newest state of the cluster.
+/// Why a refusal is wrong; `None` if it may be right. The member's state lies between its floor,
+/// which is the newest state that it has already shown, and the newest state of the cluster.
 fn refused(
     operation: &Operation,
     refusal: Refusal,

@@ -70,7 +70,8 @@ fn saved(operation: &Operation) -> Option<(i64, u64)> {
     Some((revision, index))
 }
 
-/// A snapshot includes every revision that its member returned before the snapshot was requested.
+/// Checks that a snapshot includes every revision that its member returned before the snapshot was
+/// requested.
 fn stale(
     history: &History,
     owners: &Owners<'_>,
@@ -100,9 +101,9 @@ fn stale(
     );
 }
 
-/// A snapshot that a script has saved is known only by its file, which may come from any member, or
-/// be a copy of its database. So it has what every member had returned well before the script
-/// began.
+/// Checks a snapshot that a script has saved. Only its file is known, which may come from any
+/// member or be a copy of a database. So the file must include only what every member had returned
+/// well before the script began.
 fn stale_file(
     history: &History,
     owners: &Owners<'_>,
@@ -151,7 +152,7 @@ fn stale_file(
     }
 }
 
-/// A snapshot holds the keys that its source cluster had at its revision.
+/// Checks that a snapshot has the keys that its source cluster had at the snapshot's revision.
 fn content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
     let is_comparable = |content: &&Imported| {
         content.revision > history.imported
@@ -191,7 +192,7 @@ fn reported_revision(operation: &Operation) -> Option<i64> {
     operation.revision().filter(|revision| *revision > 0)
 }
 
-/// A snapshot's revision is the model's at the index that it claims.
+/// Checks that a snapshot's revision equals the model's revision at the snapshot's raft index.
 fn held(
     history: &History,
     op: OpId,
@@ -223,7 +224,7 @@ fn held(
     }
 }
 
-/// No member that was left out of a restore answers as one of the cluster that was restored.
+/// Checks that no member that was left out of a restore has the cluster ID of the restored cluster.
 fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let cluster =
         |operation: &Operation| operation.reply().map_or(0, |reply| reply.header.cluster_id);
@@ -248,7 +249,8 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
     }
 }
 
-/// A saved revision has the same hash in the source cluster and in the restored one.
+/// Checks that a revision in the snapshot has the same hash in the source cluster and in the
+/// restored cluster.
 fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut reported: BTreeMap<(usize, i64, i64), (u32, &Operation)> = BTreeMap::new();
     for operation in &history.operations {
@@ -300,7 +302,7 @@ struct ReportedRevision<'a> {
     operation: &'a Operation,
 }
 
-/// A client that moves to a restored cluster never sees the revision decrease.
+/// Checks that a client that moves to a restored cluster never sees the revision decrease.
 fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
     let reported = |operation, at, revision| {
@@ -352,8 +354,8 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     );
 }
 
-/// A restored cluster must not reissue a fencing token to another contender, since tokens guard
-/// external resources.
+/// Checks that a restored cluster does not issue a fencing token again to another contender,
+/// because tokens guard external resources.
 fn given_again(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut given = BTreeMap::new();
     for operation in &history.operations {
@@ -361,7 +363,8 @@ fn given_again(history: &History, owners: &Owners<'_>, report: &mut Report) {
         let steps = taken(&operation.call, reply).steps;
         let cluster = owners.operation(operation);
         for kv in steps.iter().flat_map(|step| step.kvs().0) {
-            // etcd's recipe names a contender's key after its lock or election, and its lease.
+            // etcd's recipe names a contender's key `<name of the lock or election>/<lease ID in
+            // hex>`.
             let name = kv.key.0.strip_suffix(format!("/{:x}", kv.lease).as_bytes());
             let Some(name) = name.filter(|_| cluster <= history.restored.len()) else { continue };
             let token = kv.create_revision;

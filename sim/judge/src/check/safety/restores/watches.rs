@@ -1,6 +1,7 @@
-//! Checks clients that keep a cache across a restore, and resume their watch where the list or the
-//! watch of the old cluster had left off. If that is beyond the snapshot, the restored cluster has
-//! a different history from there on. It must refuse the watch, so that the client lists again.
+//! Checks clients that keep a cache across a restore, and resume their watch at the revision that
+//! they had reached in the old cluster. If that revision is beyond the snapshot, the restored
+//! cluster has a different history from the snapshot on. It must refuse the watch, so that the
+//! client lists its keys again.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ struct Cursor<'a> {
     operation: &'a Operation,
 }
 
-/// Follows every client that watches through all clusters of a run.
+/// Follows each watching client through all clusters of a run.
 pub(super) fn check(
     history: &History,
     owners: &Owners<'_>,

@@ -58,7 +58,7 @@ pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterat
     last.into_values().filter(is_there)
 }
 
-/// A key at the reference revision, and in a later sample.
+/// A key's pair at the reference revision, and its pair in a later sample.
 type WasAndIs<'a> = (Option<&'a KeyValue>, Option<&'a KeyValue>);
 
 /// The first key that differs from its state at `revision` with no later request to explain it.

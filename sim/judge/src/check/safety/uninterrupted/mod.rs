@@ -195,9 +195,9 @@ impl<'a> Uninterrupted<'a> {
         None
     }
 
-    /// The revision reached before `until` that cluster `generation` must preserve, and the
-    /// generation whose history it refers to: the cluster's own or, up to the snapshot, its
-    /// source's.
+    /// The highest revision that cluster `generation` must preserve because it was reached before
+    /// `until`. Also returns the generation whose history has that revision: the cluster itself, or
+    /// the source of its snapshot.
     fn floor(&self, other: &RunRecord, generation: usize, until: Time) -> Option<(usize, i64)> {
         let of_this = self.applied.iter().filter(|(key, it)| key.0 == generation && it.at < until);
         let reached = of_this.map(|(_, it)| it.revision).max();
@@ -254,7 +254,8 @@ fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time)
     Finding { members, ..Finding::of(rule, explanation, at) }
 }
 
-/// Whether two operations have the same request and, if either ended before `until`, outcome.
+/// Whether two operations have the same request, and also the same outcome if either ended before
+/// `until`.
 fn is_alike(one: &Operation, other: &Operation, until: Time) -> bool {
     let has_ended = |operation: &Operation| operation.completed < until;
     if has_ended(one) || has_ended(other) {

@@ -102,7 +102,7 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// Reports which guarantees the events were checked against, and which need a timeline.
+/// Counts the events for each rule that checked them. Some rules need a timeline.
 fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report) {
     let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
     report.checked(
@@ -129,7 +129,8 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
     })
 }
 
-/// The faults of an external cluster are not recorded, so its silences fail no run.
+/// Adds remarks for an external cluster. Its faults are not recorded, so a silent watch does not
+/// fail the run.
 fn report_external(
     history: &History,
     silent: &[Unmet<'_>],

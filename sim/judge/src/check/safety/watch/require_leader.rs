@@ -1,9 +1,10 @@
-//! A require-leader watch must end when its member has had no leader for long. No watch may end
-//! with `no leader` otherwise.
+//! Checks that a watch with `require-leader` is cancelled when its member has had no leader for
+//! long, and that no other watch is cancelled with `no leader`.
 //!
-//! White box, since only internals show when a member has a leader. The member measures the timeout
-//! on its own clock, and its responses may be delayed. The check therefore allows the much longer
-//! recovery time limit, and applies only if no fault delayed its timers or responses in that time.
+//! This is a white-box check, since only internals show when a member has a leader. The member
+//! measures the timeout on its own clock, and its responses may be delayed. The check therefore
+//! allows the much longer time for recovery, and applies only if no fault delayed the member's
+//! timers or responses in that time.
 
 use detsim_record::{
     History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample, Time,
@@ -23,7 +24,7 @@ pub(super) struct Leaders<'a> {
     health: &'a Health<'a>,
     /// Raft states by member, in time order.
     states: Vec<Vec<&'a RaftState>>,
-    /// The answers to Status, if the states are those that servers have logged.
+    /// The responses to Status, if `states` were inferred from the logs of real servers.
     statuses: Option<&'a [StatusSample]>,
 }
 
@@ -102,7 +103,7 @@ impl<'a> Leaders<'a> {
             self.missed_since(member, *at).is_some_and(|since| since.after(bound(*at)) < *at)
         };
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
-        // A message without an exemption comes first.
+        // `None` sorts first, so this picks a message without an exemption if there is one.
         let kept = overdue.map(|at| (delay(at), at)).min();
         if report.is_owed(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept

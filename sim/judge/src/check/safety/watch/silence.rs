@@ -1,6 +1,7 @@
-//! A healthy member owes a watch its responses at every moment: the confirmation, the events of
-//! acknowledged changes, and the answers to progress requests. A watch that is far behind need not
-//! catch up at once, but it must keep receiving events, and catch up in the time for recovery.
+//! Finds watches that waited too long. At every moment, a healthy member must send a watch its
+//! confirmation, the events of acknowledged changes, and the responses to progress requests. A
+//! watch that is far behind need not catch up at once, but it must keep receiving events, and catch
+//! up within the time for recovery.
 
 use std::time::Duration;
 
@@ -11,14 +12,15 @@ use crate::check::Health;
 use crate::check::health::Needs;
 use crate::check::liveness::Unmet;
 
-/// Follows the times between the responses of one watch.
+/// Measures the gaps between the responses of one watch.
 pub(super) struct Silences<'a> {
     operation: &'a Operation,
     watch: &'a Watch,
     health: &'a Health<'a>,
-    /// When it got its last response, and its last one other than a progress notification.
+    /// When the watch got its last response, and when it got its last response that was not a
+    /// progress notification.
     last: Option<(Time, Time)>,
-    /// The silences that are too long for a healthy member.
+    /// The gaps that are too long for a healthy member.
     pub unmet: Vec<Unmet<'a>>,
 }
 
@@ -27,7 +29,8 @@ impl<'a> Silences<'a> {
         Silences { operation, watch, health, last: None, unmet: Vec::new() }
     }
 
-    /// Notes the next response, or for `None` the end of the watch. `state` is that before it.
+    /// Measures the gap before the `next` response, or before the end of the watch if `next` is
+    /// `None`. `state` must not include that response yet.
     pub fn note(&mut self, state: &WatchState<'_>, next: Option<&Watched>) {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
@@ -70,8 +73,8 @@ impl<'a> Silences<'a> {
             }
         }
         if let Some(next) = state.next().filter(|_| watch.request_progress_ms > 0) {
-            // A member ignores a request while any watcher of the stream is behind. A watcher whose
-            // filters drop all events catches up in silence.
+            // A member ignores a progress request while any watcher of the stream is behind. A
+            // watcher whose filters drop all events sends nothing while it catches up.
             let catch_up = health.bounds.watch_catch_up(health.acknowledged().by(until) - next);
             let allowed = silence + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
             require(

@@ -10,12 +10,13 @@ use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
-/// The revision after an index, and at least the one that the cluster began with.
+/// The revision after the entry at `index`, or the revision that the cluster began with if that is
+/// higher.
 fn revision_at(log: &Progress<'_>, index: u64) -> i64 {
     log.effect(index.max(log.own().first().map_or(0, |it| it.index))).revision
 }
 
-/// The revision at which an entry compacts.
+/// The revision that an entry compacts, if the entry is a compaction.
 fn compacts(entry: &Committed) -> Option<i64> {
     match entry.command {
         Command::Client(Call::Compact { revision, .. }) => Some(revision),
@@ -74,7 +75,8 @@ impl Promises<'_> {
         }
     }
 
-    /// At the end of each span with a working leader, that has compacted what was due.
+    /// Checks that the leader has compacted everything that was due, at the end of each span in
+    /// which a member had a working leader.
     fn is_not_missed(&self, retention: Retention, log: &Progress<'_>, report: &mut Report) {
         let bounds = &self.health.bounds;
         let Some((lag, kept)) = bounds.compaction_lag(retention) else { return };

@@ -26,7 +26,7 @@ use crate::check::liveness::{competing_change, slow_reader};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
 
-/// Checks the promises of all processes.
+/// Checks the behaviour of all processes against their flags.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -39,7 +39,8 @@ pub(in crate::check) fn check(
         return report.finish();
     };
     let loads = internals.loads().map(|(member, at)| (member, at..=at));
-    // A real server logs that it has installed a snapshot when it has finished.
+    // A real server logs a snapshot only when it has finished installing it, so the installation
+    // began earlier.
     let installs = internals
         .installs
         .iter()
@@ -86,7 +87,8 @@ impl Promises<'_> {
             .any(|(who, during)| *who == member && *during.start() <= to && from <= *during.end())
     }
 
-    /// `--snapshot-count`: no more applied entries than that stay without a snapshot for long.
+    /// Checks `--snapshot-count`: a member must take a snapshot soon after it has applied that many
+    /// entries since its last snapshot.
     fn snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
         for now in samples {
             let due =
@@ -119,7 +121,8 @@ impl Promises<'_> {
         }
     }
 
-    /// `--snapshot-catchup-entries`: that many entries stay when the log is compacted.
+    /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
+    /// its log.
     fn catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
         for pair in samples.windows(2) {
             let (then, now) = (pair[0], pair[1]);
@@ -145,8 +148,8 @@ impl Promises<'_> {
         }
     }
 
-    /// `--pre-vote`: a candidate that has not won asks again before it raises its term (Ongaro's
-    /// thesis, section 9.6).
+    /// Checks `--pre-vote`: a candidate that has not won must hold another pre-vote before it
+    /// raises its term (Ongaro's thesis, section 9.6).
     fn pre_vote(&self, report: &mut Report) {
         let mut last = BTreeMap::new();
         for state in &self.internals.raft {
@@ -173,7 +176,7 @@ impl Promises<'_> {
         }
     }
 
-    /// `--max-request-bytes`: no larger write is acknowledged.
+    /// Checks `--max-request-bytes`: no larger write may be acknowledged.
     fn max_request_bytes(&self, operation: &Operation, report: &mut Report) {
         let (Call::Put(_) | Call::Txn(_), Some(Outcome::Ok(_))) =
             (&operation.call, &operation.outcome)
@@ -196,8 +199,8 @@ impl Promises<'_> {
         }
     }
 
-    /// `--strict-reconfig-check`: no change is accepted after which the running voters are no
-    /// quorum. Only a cluster of one may grow in this way.
+    /// Checks `--strict-reconfig-check`: a member must refuse a change after which the running
+    /// voters are no quorum. The exception is a cluster of one member that adds its second.
     fn strict_reconfig_check(&self, operation: &Operation, report: &mut Report) {
         let (
             Call::MemberAdd { is_learner: false, .. } | Call::MemberRemove { .. },
@@ -212,7 +215,7 @@ impl Promises<'_> {
         if !is_strict || (added.is_some() && voters.len() == 2) {
             return;
         }
-        // By then the member has noticed that a peer is gone.
+        // A member needs this long to notice that a peer is gone.
         let since = invoked.before(REDIAL);
         let exemption = self
             .health
@@ -238,8 +241,8 @@ impl Promises<'_> {
         self.history.facts().processes.is_down(state.member, from, to)
     }
 
-    /// `--watch-progress-notify-interval`: a watch that asked for it hears of progress at the
-    /// second tick without an event. Ticks may be a tenth further apart than the flag says.
+    /// Checks `--watch-progress-notify-interval`: a watch that asked for notifications must get one
+    /// at the second tick without an event. etcd adds up to 10% of jitter to the interval.
     fn progress_interval(&self, report: &mut Report) {
         for (op, received) in responses(self.history) {
             let operation = self.history.operation(op);
@@ -260,7 +263,7 @@ impl Promises<'_> {
                 .chain([operation.completed.min(self.history.ended)]);
             for (last, end) in received.iter().zip(ends) {
                 let due = last.at.after(bound);
-                // A watch that has not reached its start revision has no progress to tell.
+                // A watch that has not reached its start revision gets no progress notifications.
                 let is_due = due < end
                     && !last.message.canceled
                     && watch.start_revision <= last.message.revision + 1;

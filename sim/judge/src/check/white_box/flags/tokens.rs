@@ -12,7 +12,7 @@ use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
-/// Whether the operation's member has accepted its token, as of its response.
+/// Whether the operation's outcome shows that the member accepted its token.
 fn is_served(operation: &Operation) -> bool {
     match &operation.outcome {
         _ if matches!(operation.call, Call::Watch(_)) => false,
@@ -56,7 +56,8 @@ impl Promises<'_> {
         }
     }
 
-    /// A member learns of a token when it applies the login, which it does again after a restart.
+    /// Checks that a token which the member accepted had not expired. A member starts a token's TTL
+    /// when it applies the login, and it applies the login again after a restart.
     fn has_not_expired(
         &self,
         operation: &Operation,
@@ -87,7 +88,8 @@ impl Promises<'_> {
         }
     }
 
-    /// A member forgets its tokens when it starts, or installs a snapshot.
+    /// Checks that a member accepts a token that it accepted recently, unless it has restarted or
+    /// installed a snapshot, which drops its tokens.
     fn is_still_accepted(&self, operation: &Operation, last: &Operation, report: &mut Report) {
         let (member, from, to) = (operation.member, last.invoked, operation.completed);
         let is_refused =

@@ -40,24 +40,25 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     }
 }
 
-/// What can justify the next entry.
+/// The state that is needed to decide whether the next entry has a reason.
 struct Reasons<'a> {
     history: &'a History,
-    /// The requests that have justified no entry yet.
+    /// The requests that have not been matched to an entry yet.
     unused: Vec<&'a Operation>,
     /// The names that the current members have published, by ID.
     names: BTreeMap<u64, &'a str>,
-    /// The minor version of the cluster, and that of its latest downgrade.
+    /// The cluster's minor version, and the target version of its latest downgrade.
     version: u32,
     target: Option<u32>,
 }
 
 impl<'a> Reasons<'a> {
-    /// Whether an entry is allowed, and why not otherwise. `None` if other rules judge it.
+    /// Whether an entry has a reason, and the clause for the finding if it has none. `None` if
+    /// other rules check the entry.
     fn judge(&mut self, entry: &Committed) -> Option<(bool, &'static str)> {
         const UNASKED: &str = "no client had requested it, or not that many times";
         Some(match &entry.command {
-            // The founders are added in term 1, which has no leader.
+            // The initial members are added in term 1, without any request.
             Command::ConfChange { .. } if entry.term == 1 || self.is_forced(entry) => return None,
             Command::ConfChange { change: Some(_), .. }
             | Command::Client(Call::Auth(_) | Call::AlarmDisarm(_))
@@ -111,7 +112,8 @@ impl<'a> Reasons<'a> {
         }
     }
 
-    /// Uses up a request for the entry, if there is one. A member may forward a promotion again.
+    /// Finds an unused request for the entry, and marks it as used. A promotion stays unused,
+    /// because a member may forward it several times.
     fn take_request(&mut self, entry: &Committed) -> bool {
         let found = self
             .unused
@@ -125,18 +127,19 @@ impl<'a> Reasons<'a> {
         found.is_some()
     }
 
-    /// `--force-new-cluster` writes the configuration changes that leave its member alone.
+    /// Whether `--force-new-cluster` may have written the entry. That flag writes the configuration
+    /// changes that remove all other members.
     fn is_forced(&self, entry: &Committed) -> bool {
         self.history.facts().processes.forced().any(|process| process.from <= entry.at)
     }
 
-    /// The processes that may have had a name by the time of an entry.
+    /// The processes that had started by the time of an entry, and may have this name.
     fn started(&self, name: &str, entry: &Committed) -> impl Iterator<Item = &'a ServerProcess> {
         let started = self.history.processes.iter().take_while(|it| it.started <= entry.at);
         started.filter(move |it| it.flag("name").is_none_or(|own| own == name))
     }
 
-    /// Whether each member has run a minor version that passes a test.
+    /// Whether each member has run a minor version that satisfies `test`.
     fn have_all_run(&self, entry: &Committed, test: impl Fn(u32) -> bool) -> bool {
         self.names
             .values()

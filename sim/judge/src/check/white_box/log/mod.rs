@@ -15,7 +15,8 @@ use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
-/// `log` is the log if all answers about keys agree with it. `unusable` says why there is none.
+/// Checks the log against the history. `log` is `None` unless all responses about keys agree with
+/// the log. `unusable` says why the run has no usable log.
 pub(in crate::check) fn check(log: Option<&Progress<'_>>, unusable: Option<&str>) -> CheckReport {
     let mut report = Report::new(Checker::Log);
     if let Some(log) = log {

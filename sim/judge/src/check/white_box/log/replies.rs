@@ -1,6 +1,7 @@
-//! Checks the replies about alarms, leases, versions and the owners of locks. Each must hold after
-//! some entry that its member can have applied last while it answered. So a member is found out if
-//! it has failed to save such state, or to rebuild it from its database or a snapshot.
+//! Checks the replies about alarms, leases, versions and the owners of locks. Each reply must match
+//! the state after some entry that its member can have applied last during the request. This
+//! catches a member that fails to save such state, or to rebuild it from its database or a
+//! snapshot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -39,7 +40,7 @@ struct State<'a> {
 /// What a reply says about the state.
 struct Claim<'a> {
     rule: Rule,
-    /// The lowest index whose state it may show.
+    /// The lowest index whose state the reply may show.
     from: u64,
     holds: Box<dyn Fn(&State<'_>) -> bool + 'a>,
 }
@@ -163,7 +164,8 @@ impl<'a> Claims<'a> {
             {
                 claim(rule, from, move |it| it.created(contender.key()) != Some(create_revision))
             }
-            // Its key was created by the call, so only a deletion since then explains this.
+            // The call itself created the contender's key, so only a later deletion of that key
+            // explains the error.
             _ if ["election: not leader", "mutex: session is expired"].contains(&text) => {
                 let since = self.log.effect(from).revision + 1;
                 claim(rule, self.log.written(operation.completed), move |state| {
@@ -206,7 +208,8 @@ impl<'a> Claims<'a> {
             (_, Body::Status { .. }) => {
                 claim(Rule::WrongStatus, local, |it| it.model.revision() == reply.header.revision)
             }
-            // The hash of an earlier revision may be one that was kept from a compaction.
+            // Only a hash of the newest revision is checked. The hash of an earlier revision may
+            // have been stored by a compaction, with an older compact revision.
             (Call::HashKv { revision: 0 }, &Body::HashKv { compact_revision, .. }) => {
                 claim(Rule::WrongStatus, local, move |state| {
                     state.model.compact_revision().max(0) == compact_revision.max(0)
@@ -235,8 +238,9 @@ impl<'a> Claims<'a> {
         }
     }
 
-    /// Any member that takes itself for the leader may list a lease's keys, and it may do so in the
-    /// middle of an entry. So only the keys that did not change meanwhile must be right.
+    /// The claim of a response that lists a lease's keys. Any member that believes it is the leader
+    /// may serve it, even in the middle of applying an entry. So only the keys that did not change
+    /// meanwhile must be right.
     fn of_lease(&self, operation: &Operation, id: i64, keys: &[Blob]) -> Option<Claim<'a>> {
         let last = self.log.written(operation.completed);
         let first = self.leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
@@ -269,7 +273,7 @@ impl State<'_> {
         }
     }
 
-    /// Whether the keys agree with an answer of the `Lock` or the `Election` service.
+    /// Whether the keys agree with a response of the `Lock` or the `Election` service.
     fn bears_out(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
         match (call, body) {
             // In etcd, a campaign does not notice if its own key is deleted while it waits.

@@ -22,7 +22,7 @@ struct Server {
 }
 
 impl Server {
-    /// Writes an entry, applies it, and tells so.
+    /// Writes an entry, applies it, and reports the new applied index.
     fn logs(&mut self, command: Command) {
         self.script.entry(self.now + 1, command, None);
         let internals = &mut self.script.internals;
@@ -90,8 +90,8 @@ impl Server {
     }
 }
 
-/// Requires that the rule's checker finds nothing with the first value, and just that rule broken
-/// with the second.
+/// Requires that the rule's checker finds nothing with the first value, and only this rule's
+/// violation with the second.
 #[track_caller]
 fn check<T>(signature: &str, values: [T; 2], write: impl Fn(&mut Server, T)) {
     let found = values.map(|value| {

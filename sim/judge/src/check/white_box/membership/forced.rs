@@ -1,5 +1,5 @@
-//! Checks that `--force-new-cluster` leaves its member alone in the cluster. The flag rewrites the
-//! log, so this rule reads only the history.
+//! Checks that `--force-new-cluster` removes all other members from the cluster. The flag rewrites
+//! the log, so this rule reads only the history.
 
 use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
@@ -30,8 +30,9 @@ pub(super) fn check(history: &History, report: &mut Report) {
     }
 }
 
-/// When the flag last took effect on the data that the operation's member has. It does nothing
-/// without a log, and its effect may be lost if its process crashes before it serves.
+/// When `--force-new-cluster` last took effect on the data of the operation's member. The flag does
+/// nothing on an empty data directory, and its effect may be lost if the process crashes before it
+/// serves.
 fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
     let member = operation.member;
     let processes = &history.facts().processes;

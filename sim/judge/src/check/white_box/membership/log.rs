@@ -42,8 +42,9 @@ pub enum Change {
 pub struct Configuration {
     /// The entry's index; 0 for the empty list before all entries.
     pub index: u64,
-    /// The entry was first applied, by any member, between these times. They differ only in an
-    /// inferred log, where `applied_by` is `Time::NEVER` if no member has confirmed it.
+    /// The entry was first applied, by any member, between `at` and `applied_by`. The two differ
+    /// only in a log that was inferred from WALs. There, `applied_by` is `Time::NEVER` if no member
+    /// has confirmed the entry.
     pub at: Time,
     pub applied_by: Time,
     /// The change that the entry made.
@@ -51,7 +52,7 @@ pub struct Configuration {
     pub members: Members,
 }
 
-/// All states of a cluster's list.
+/// The successive states of one cluster's member list.
 #[derive(Clone, Debug)]
 pub struct Log {
     states: Vec<Configuration>,
@@ -68,9 +69,10 @@ pub struct Rules<'a> {
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.
     pub configured: &'a BTreeSet<u64>,
-    /// The answers to Status that show when entries were applied, if the log is inferred.
+    /// The responses to Status that show when entries were applied, if the log was inferred from
+    /// WALs.
     pub statuses: Option<&'a [StatusSample]>,
-    /// The peer URLs that the cluster was restored with; none if they are not known.
+    /// The peer URLs that the cluster was restored with. Empty if they are not known.
     pub founder_urls: &'a [String],
 }
 
@@ -138,7 +140,7 @@ impl Log {
         let known =
             self.states.partition_point(|state| state.index == 0 || state.applied_by < from);
         let mut reached = self.states.partition_point(|state| state.index == 0 || state.at <= to);
-        // Before 3.5.5, a lone voter applies an entry while it writes it.
+        // Before 3.5.5, the only voter of a cluster applies an entry while it is still writing it.
         while self.is_inferred
             && reached < self.states.len()
             && self.states[reached - 1].members.voters().len() <= 1

@@ -66,7 +66,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         {
             let of =
                 |member| local_states(history, internals, log, &acknowledged, operation, member);
-            // A member passes a promotion on to the leader, which faults may have left behind.
+            // A member forwards a promotion to the leader, which may lag behind that member after a
+            // fault.
             let states = || match (&operation.call, internals.leader_by(operation.completed)) {
                 (Call::MemberPromote { .. }, Some(leader))
                     if history.facts().disturbances().any(|at| at <= operation.completed) =>
@@ -93,8 +94,9 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     report.finish()
 }
 
-/// The voters from each time on, by an inferred log: none while a change may or may not have been
-/// applied. Empty unless there is one log, and that is complete.
+/// The voters from each time on, according to a log that was inferred from WALs. The list of voters
+/// is empty while a change may or may not have been applied. Returns nothing unless the run has
+/// exactly one complete log.
 pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec<u64>)> {
     let logs = logs(history, internals, &mut Report::new(Checker::Membership));
     let mut voters = Vec::new();
@@ -227,8 +229,8 @@ fn applied_change(operation: &Operation) -> Option<(&Operation, Change)> {
     }
 }
 
-/// The states that a member can have had during an operation: none before an index that its process
-/// had told of, or before a change that it had acknowledged.
+/// The member lists that a member can have had during an operation. This excludes states from
+/// before an index that its process had reported, or from before a change that it had acknowledged.
 fn local_states<'a>(
     history: &History,
     internals: &Internals,
@@ -313,9 +315,10 @@ fn listed(
     report.blame(Rule::WrongList, operation, fact);
 }
 
-/// The states that the reply to a change may show. A promotion forwarded to the leader has no entry
-/// linked to its operation, so it is matched by its effect; as is any change that `is_unlinked`:
-/// one in an inferred log, or of an application.
+/// The states that the reply to a membership change may show. Some changes have no log entry linked
+/// to their operation, and are matched by their effect. These are promotions that were forwarded to
+/// the leader, and changes that are `is_unlinked` because the log is inferred or the caller is an
+/// application.
 fn after_its_change<'a>(
     log: &'a Log,
     operation: &Operation,

@@ -18,7 +18,8 @@ pub(super) fn check<'a>(
         return;
     }
     report.count(&[Rule::FalseError], 1);
-    // A change that only this request can have made does not justify its own refusal.
+    // If only this request can have removed the member, that removal does not justify refusing the
+    // request.
     let is_alone =
         || seen.0.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
     let is_own = |configuration: &Configuration| {
@@ -35,7 +36,7 @@ pub(super) fn check<'a>(
     }
 }
 
-/// Whether an error is true of these members; `None` if it is about something else.
+/// Whether an error is true for this member list; `None` if the error is not about members.
 fn holds(
     (history, internals): (&History, &Internals),
     operation: &Operation,

@@ -1,6 +1,6 @@
-//! Checks logs, applied or not, by their term boundaries: a term begins at the same index in every
-//! log, committed entries are never replaced, leaders only append, and a new leader has every entry
-//! committed by earlier leaders.
+//! Checks raft logs, including unapplied entries, by the indexes at which their terms begin. A term
+//! begins at the same index in every log, committed entries are never replaced, leaders only
+//! append, and a new leader has every entry committed by earlier leaders.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use detsim_record::{MemberIndex, RaftEvent, RaftFact, Rule, Time};
 
 use super::Raft;
 
-/// A leader's log at its election, and the index it has committed since.
+/// A leader's log at its election, and the index that it has committed since. `runs` has the first
+/// index and the term of each run of entries with the same term.
 struct LeaderLog<'a> {
     member: MemberIndex,
     runs: &'a [(u64, u64)],
@@ -18,8 +19,8 @@ struct LeaderLog<'a> {
 }
 
 impl LeaderLog<'_> {
-    /// The first committed index at which this log, of the leader of `term`, differs from a later
-    /// leader's.
+    /// The first committed index at which this log differs from the log of a `later` leader. `term`
+    /// is this leader's term.
     fn difference(&self, term: u64, later: &LeaderLog<'_>) -> Option<u64> {
         let own = [(self.last + 1, term)];
         let runs = || self.runs.iter().chain(&own);
@@ -39,7 +40,7 @@ impl LeaderLog<'_> {
 }
 
 impl Raft<'_> {
-    /// A term begins at the same index, after the same term, in every log.
+    /// Checks that a term begins at the same index, and after the same term, in every log.
     pub(super) fn runs(&mut self, facts: &[RaftFact]) {
         let mut known: BTreeMap<(u64, u64), (u64, u64, MemberIndex)> = BTreeMap::new();
         for fact in facts {
@@ -70,7 +71,7 @@ impl Raft<'_> {
         }
     }
 
-    /// Committed entries are never replaced, and leaders only append.
+    /// Checks that committed entries are never replaced, and that leaders only append.
     pub(super) fn replaced(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Replaced { first, last, commit, leads } = fact.event else { continue };
@@ -89,7 +90,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A leader's log has every entry committed in earlier terms, even after its election.
+    /// Checks that a leader's log has every entry committed in earlier terms, including entries
+    /// that were committed after its election.
     pub(super) fn leaders_complete(&mut self, facts: &[RaftFact]) {
         let mut led: BTreeMap<(u64, u64), LeaderLog<'_>> = BTreeMap::new();
         for fact in facts {

@@ -25,7 +25,8 @@ use detsim_spec::describe;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 
-/// Checks the internals.
+/// Checks raft's invariants. Real servers show only their roles and WALs, so fewer rules apply to
+/// them.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Raft);
     let Some(internals) = internals else {
@@ -159,7 +160,7 @@ impl Raft<'_> {
         describe::member(self.history, member)
     }
 
-    /// Election safety: a term has at most one leader, and all members agree on it.
+    /// Checks election safety: a term has at most one leader, and all members agree on it.
     fn elections(&mut self, states: &[RaftState]) {
         let mut leaders: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
         for state in states {
@@ -183,7 +184,7 @@ impl Raft<'_> {
         }
     }
 
-    /// A member votes at most once per term, even across restarts.
+    /// Checks that a member votes at most once per term, even across restarts.
     fn votes(&mut self, internals: &Internals) {
         let mut votes: BTreeMap<(u64, u64, u64), u64> = BTreeMap::new();
         for vote in &internals.votes {
@@ -200,7 +201,8 @@ impl Raft<'_> {
         }
     }
 
-    /// Within a process, term and commit never go back, and nothing beyond the log is committed.
+    /// Checks that a process's term and commit index never decrease, that it keeps its vote within
+    /// a term, and that it commits nothing beyond its log.
     fn no_way_back(&mut self, states: &[RaftState]) {
         let mut last: BTreeMap<(MemberIndex, u32), &RaftState> = BTreeMap::new();
         for state in states {
@@ -234,7 +236,8 @@ impl Raft<'_> {
         }
     }
 
-    /// Each index holds one entry, and terms never fall along the log.
+    /// Checks that all members apply the same entry at each index, and that terms never decrease
+    /// along the log.
     fn log(&mut self, internals: &Internals) {
         let mut terms: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
         for applied in &internals.applied {
@@ -282,7 +285,7 @@ impl Raft<'_> {
         }
     }
 
-    /// A process applies each entry once, in order.
+    /// Checks that a process applies each entry once, in order.
     fn applied_in_order(&mut self, applied: &[Applied]) {
         let mut last: BTreeMap<(MemberIndex, u32, u64), u64> = BTreeMap::new();
         for applied in applied {
@@ -295,7 +298,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A learner becomes a voter only when it is in sync, so at the very least it holds an entry.
+    /// Checks that a promoted learner has at least one entry. etcd promotes a learner only when it
+    /// is in sync with the leader.
     fn promotions(&mut self, internals: &Internals) {
         let mut learners: BTreeSet<(u64, u64)> = BTreeSet::new();
         for entry in &internals.committed {

@@ -7,7 +7,7 @@ use detsim_record::{RaftEvent, RaftFact, Rule, VoteSent};
 use super::Raft;
 
 impl Raft<'_> {
-    /// Term and vote are on the voter's disk before the vote is sent.
+    /// Checks that term and vote are on the voter's disk before the vote is sent.
     pub(super) fn votes_durable(&mut self, votes: &[VoteSent]) {
         for vote in votes {
             let Some((term, voted)) = vote.durable else { continue };
@@ -23,7 +23,8 @@ impl Raft<'_> {
         }
     }
 
-    /// Acknowledged entries are on the member's disk, and a read index covers all earlier commits.
+    /// Checks that acknowledged entries are on the member's disk, and that a read index covers all
+    /// earlier commits.
     pub(super) fn promises(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             match fact.event {
@@ -48,7 +49,7 @@ impl Raft<'_> {
         }
     }
 
-    /// A member starts from a log that holds every synced entry and vote.
+    /// Checks that a member starts from a log that has every entry and vote that it had synced.
     pub(super) fn logs_durable(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Resumed {
@@ -85,8 +86,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A member starts from a database that covers its log's snapshot, is not ahead of the log, and
-    /// holds everything that was synced.
+    /// Checks that a member starts from a database that covers its log's snapshot, is not ahead of
+    /// the log, and has everything that was synced.
     pub(super) fn databases(&mut self, facts: &[RaftFact]) {
         for fact in facts {
             let RaftEvent::Found { snapshot, last, consistent, promised, damage } = &fact.event

@@ -14,7 +14,8 @@ use detsim_spec::describe::identities;
 struct Configured<'a> {
     voters: &'a [u64],
     learners: &'a [u64],
-    /// The previous voters, valid through `until`: a step may act before it applies the change.
+    /// The previous voters. They are still valid at the instant `until`, because a step may act
+    /// before it applies the change.
     before: &'a [u64],
     until: Time,
 }
@@ -43,7 +44,7 @@ fn majority(voters: &[u64]) -> usize {
 /// State accumulated while reading the facts in order.
 #[derive(Default)]
 struct Quorums<'a> {
-    /// By member and incarnation.
+    /// The configuration of each process, by member and incarnation.
     configured: BTreeMap<(MemberIndex, u32), Configured<'a>>,
     /// Voter and time of each vote, by cluster, term and candidate.
     votes: BTreeMap<(u64, u64, u64), Vec<(u64, Time)>>,
@@ -128,7 +129,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A new configuration's quorums overlap the previous one's, and all members agree on it.
+    /// Checks that a new configuration's quorums overlap those of the previous configuration, and
+    /// that all members agree on it.
     fn configured<'a>(
         &mut self,
         known: &mut Quorums<'a>,
@@ -154,8 +156,8 @@ impl Raft<'_> {
         self.agree(fact, (index, voters, learners), agreed);
     }
 
-    /// A loaded database has the configuration of the last change up to its index, which may be
-    /// several changes ahead of the member's previous one.
+    /// Checks that a loaded database has the configuration of the last change up to its index. That
+    /// may be several changes ahead of the member's previous configuration.
     fn loaded<'a>(
         &mut self,
         known: &mut Quorums<'a>,
@@ -190,7 +192,7 @@ impl Raft<'_> {
         }
     }
 
-    /// A leader is a voter, and a majority of voters voted for it.
+    /// Checks that a new leader is a voter, and that a majority of the voters voted for it.
     fn elected(
         &mut self,
         configured: Configured<'_>,

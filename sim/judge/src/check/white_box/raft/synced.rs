@@ -1,8 +1,9 @@
-//! Durability in real servers, whose messages are not seen: a quorum has synced its votes before a
-//! member leads, and an entry before a client hears of it (Raft paper, figure 2). So a sync that is
-//! missing or late shows without a crash at the right moment.
+//! Checks durability in real servers, whose raft messages are not decoded. A quorum must have
+//! synced its votes before a member leads, and must have synced an entry before a client gets its
+//! response (Raft paper, figure 2). This finds a missing or late sync without needing a crash at
+//! the right moment.
 //!
-//! A WAL also shows the member's persistent state, which may only advance.
+//! A WAL also shows the member's term, vote and commit index, which may only advance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,21 +25,25 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Says `only 1 of 3 voters`, unless the hosts that count are a quorum for the entry at an
-    /// index. A change takes effect when it is applied. So the voters are those after their last
-    /// change before that entry, or those before that change. A quorum of still older voters need
-    /// not overlap with the present one (Ongaro's dissertation, section 4.1).
+    /// Returns `None` if the hosts for which `counts` holds are a quorum for the entry at `index`,
+    /// and otherwise a text such as `only 1 of 3 voters`.
+    ///
+    /// A membership change takes effect when it is applied. So the quorum may be of the voters
+    /// after the last change before the entry, or of the voters before that change. A quorum of
+    /// still older voters need not overlap with the current quorum (Ongaro's dissertation, section
+    /// 4.1).
     fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
         let shortfall = |(_, voters): &(u64, Vec<u64>)| {
             let count =
                 self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host)).count();
-            // A lone voter sends no message, so only a crash can show what it has promised.
+            // A single voter sends no messages, so only a crash can show that it synced too late.
             (voters.len() > 1 && count <= voters.len() / 2)
                 .then(|| format!("only {count} of {} voters", voters.len()))
         };
         let mut earlier = self.voters.iter().rev().filter(|it| it.0 < index);
         let last = earlier.next()?;
-        // The founders have applied the changes of term 1 before any election.
+        // The initial members apply all changes of term 1 before any election, so the voters before
+        // such a change do not count.
         if self.log[last.0 as usize - 1].term > 1 {
             shortfall(earlier.next()?)?;
         }
@@ -68,8 +73,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A member's term never decreases, and it keeps its vote for the whole term. Its commit index
-    /// need not be durable, so a restart may take that back.
+    /// Checks that a member's term never decreases, and that it keeps its vote for the whole term.
+    /// Its commit index need not be durable, so a restart may lower it.
     fn hard_states(&mut self, syncs: &[WalSync]) {
         let Facts { faults, processes, .. } = self.history.facts();
         let mut last = BTreeMap::new();
@@ -79,7 +84,8 @@ impl Raft<'_> {
             let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
             let is_between = |at: Time| (before.at..=next.at).contains(&at);
             let has_restarted = processes.starts(next.member).any(is_between);
-            // The WAL is read when any file is synced, so its last state may not be durable yet.
+            // The WAL is read whenever any file is synced, so its last state may not have been
+            // durable before a power loss.
             let has_other_data = processes.lost_power(next.member).any(is_between)
                 || processes.data_changed(next.member).any(is_between)
                 || faults.has_damaged(next.at);
@@ -136,7 +142,8 @@ impl Raft<'_> {
         }
     }
 
-    /// A new leader's WAL has the last entry that any WAL calls committed (section 5.4.1).
+    /// Checks that a new leader's WAL has the last entry that any WAL records as committed (Raft
+    /// paper, section 5.4.1).
     fn log_is_complete(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
         let &RaftState { at, member, term, .. } = leader;
         let earlier = cluster.syncs.iter().take_while(|sync| sync.at <= at);
@@ -180,7 +187,7 @@ impl Raft<'_> {
             })
         };
         for sync in syncs {
-            // The founders write the entries of term 1 as committed, without a leader.
+            // The initial members write the entries of term 1 as committed, without a leader.
             let entry =
                 log.get((sync.commit as usize).wrapping_sub(1)).filter(|entry| entry.term > 1);
             if let Some(too_few) = entry.and_then(|entry| shortfall(entry, sync.at)) {

@@ -1,11 +1,12 @@
-//! The alarms that members raise by themselves. CORRUPT needs members that differ; `space` checks
-//! NOSPACE.
+//! Checks the alarms that members raise by themselves. CORRUPT is right only if members differ. The
+//! module `space` checks NOSPACE.
 
 use detsim_record::{Alarm, Call, Command, Committed, Internals, Rule};
 
 use crate::check::report::{Evidence, Report};
 
-/// The entries that raise an alarm on no client's behalf, each with the ID that it names.
+/// The entries that raise this alarm without a client's request, each with the ID of the member
+/// that it names.
 pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&Committed, u64)> {
     log.iter().filter(|entry| entry.op.is_none()).filter_map(move |entry| match entry.command {
         Command::Client(Call::AlarmRaise(it)) if it.alarm == alarm => Some((entry, it.member)),

@@ -26,7 +26,7 @@ pub(super) struct Difference {
     pub at: Time,
     /// The part of the state, and its first row that differs.
     pub what: String,
-    /// Nothing differs but one bit of one value.
+    /// Whether the only difference is one bit of one value, as bit rot would cause.
     pub is_one_bit: bool,
 }
 
@@ -53,7 +53,8 @@ pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> O
     Some(Difference { cluster, member, index, at, what, is_one_bit })
 }
 
-/// In how many bits the sample's values differ from the model's, if nothing else of keys does.
+/// The number of bits in which the sample's values differ from the model's. `None` if the keys
+/// differ in anything else.
 fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
     let bits = |(found, expected): (&KeyValue, &KeyValue)| {
         let is_alike = found.value.0.len() == expected.value.0.len()
@@ -134,7 +135,7 @@ fn since(internals: &Internals, applied: &Applied) -> String {
     format!("entry {index}{} at {seconds:.3} s", entry.map_or(String::new(), describe_part))
 }
 
-/// The part that differs, with its first row.
+/// Describes the part of the state that differs, and its first differing row.
 fn what(
     history: &History,
     internals: &Internals,

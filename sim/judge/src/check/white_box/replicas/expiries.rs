@@ -10,7 +10,8 @@ use crate::check::support::progress::Progress;
 use crate::check::support::replay::{Replay, enables_auth};
 use detsim_spec::model::Model;
 
-/// Checks the expiries in an inferred log, where the model tells which ones are refused.
+/// Checks the expiries in a log that was inferred from WALs. There, the model decides which
+/// expiries were refused.
 pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
     let mut replay = Replay::new(history, internals);

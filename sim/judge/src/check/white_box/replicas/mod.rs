@@ -75,7 +75,7 @@ pub(in crate::check) fn difference(
     differences::explain(history, internals, &found.differences, pair)
 }
 
-/// The revision that a HashKV reply covers. etcd 3.5 omits it, as does 3.6 if none was requested.
+/// The result of a successful HashKV request.
 pub(in crate::check) struct Hashed {
     pub revision: i64,
     pub compacted: i64,
@@ -245,13 +245,14 @@ fn against_model(
         revisions,
         "members' revisions after a raft entry compared with a reference model",
     );
-    // Those that differ are counted when they are reported.
+    // The samples that differ are counted when they are reported.
     report.count(&[Rule::ModelDivergence], samples - found.differences.len());
     report.note(samples, "members' full states compared with a reference model");
     found
 }
 
-/// The revision after each index is the model's. Reports the first difference of each member.
+/// Checks that the revision after each index equals the model's, and reports the first difference
+/// of each member. Returns the number of comparisons.
 fn compare_revisions(
     history: &History,
     internals: &Internals,

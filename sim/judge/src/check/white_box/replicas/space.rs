@@ -1,9 +1,10 @@
-//! Compares each NOSPACE alarm with the space that the log before it needs. It is a `false-alarm`
-//! if all that was ever sent would fit, or if the rows fit by reusing the pages that compactions
-//! have freed.
+//! Compares each NOSPACE alarm with the space that the log before it needs. The alarm is false if
+//! everything that was ever sent would fit, or if the rows would fit by reusing the pages that
+//! compactions have freed.
 //!
-//! A file keeps its largest size, so the bound is the peak so far. Defragmentations do not lower
-//! it, because a snapshot can bring a large file back, and an alarm's proposal can be delayed.
+//! A database file keeps its largest size, so the bound is the peak so far. Defragmentations do not
+//! lower the bound, because a snapshot can bring a large file back, and an alarm's proposal can be
+//! delayed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,12 +19,14 @@ use crate::check::support::progress::Progress;
 
 /// bbolt does not split a leaf with this many rows, however large. A commit copies them all.
 const LEAF_ROWS: u64 = 4;
-/// The other buckets, the branch pages, and the copies that a few commits make of them.
+/// The size of the other buckets, the branch pages, and the copies that a few commits make of them.
 const FIXED_BYTES: u64 = 4 * COPIED_BYTES;
-/// etcd's default `--snapshot-catchup-entries`, which is below that of `--snapshot-count`.
+/// etcd's default for `--snapshot-catchup-entries`, which is lower than the default for
+/// `--snapshot-count`.
 const KEPT_ENTRIES: u64 = 5_000;
-/// How many later compactions are applied at most before the pages of one are free. detcd waits if
-/// space is short. etcd removes rows in a goroutine that competes for a lock with its applier.
+/// The most compactions that can be applied after a compaction before its pages are free. `LAG` is
+/// for detcd, which waits if space is short. `REAL_LAG` is for etcd, which removes rows in a
+/// goroutine that competes for a lock with the apply loop.
 const LAG: usize = 1;
 const REAL_LAG: usize = 4;
 
@@ -34,12 +37,13 @@ fn bytes(change: &Change) -> u64 {
 /// The space that the rows of a log take, entry by entry.
 #[derive(Default)]
 struct Space<'a> {
-    /// The changes that are not yet written, and those that no compaction has passed.
+    /// The changes that no applied entry has written yet, and the changes that no compaction has
+    /// reached yet.
     unwritten: &'a [Change],
     uncompacted: &'a [Change],
     /// The size of each key's row at the compacted revision.
     kept: BTreeMap<&'a Blob, u64>,
-    /// What the latest compactions have removed, which may not be free yet.
+    /// The bytes that each of the latest compactions has removed, and that may not be free yet.
     freeing: VecDeque<u64>,
     lag: usize,
     used: u64,
@@ -47,7 +51,8 @@ struct Space<'a> {
     largest_row: u64,
     /// The size of the file that the cluster was restored from.
     restored: u64,
-    /// The most that a compaction has kept. It may copy all of that out of the leaves it changes.
+    /// The most bytes that any compaction has kept. A compaction may copy all of them when it
+    /// rewrites leaf pages.
     most_kept: u64,
     /// The most rows that a compaction has visited.
     most_visited: usize,
@@ -93,7 +98,8 @@ impl Space<'_> {
         }
     }
 
-    /// The largest file so far, if each of some readers keeps one state.
+    /// An upper bound on the file's size so far, if each of the `readers` pins one old state of the
+    /// database.
     fn file_bytes(&self, readers: u64) -> u64 {
         let copies = self.most_kept + LEAF_ROWS * self.largest_row;
         self.restored + (1 + readers) * self.peak + copies + FIXED_BYTES
@@ -122,7 +128,8 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
     (at_once.max().unwrap_or(0) + peers) as u64
 }
 
-/// The size of each request so far. One that would not fit raises the alarm, but takes no space.
+/// The size of each request invoked by the time `by`. A request that would not fit raises the
+/// alarm, although it takes no space.
 fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
     let bytes = |call: &Call| -> u64 {
         puts(call).map(|put| row_bytes(put.key.0.len() + put.value.0.len())).sum()
@@ -132,7 +139,8 @@ fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
 }
 
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
-    // This bound only grows, so the first alarm decides. A restored database has a size of its own.
+    // This bound only grows, so it is enough to check the first alarm. Restored clusters are
+    // skipped, because their databases do not start empty.
     let first = raised(log.own(), Alarm::NoSpace).find(|(entry, _)| entry.generation == 0);
     if let Some((alarm, member)) = first {
         let rows: u64 = request_bytes(log.history, alarm.at).sum();
@@ -164,8 +172,8 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
         }
         let (readers, quota) = (readers(log, alarm), history.settings.quota_bytes);
         let most = space.file_bytes(readers) + request_bytes(history, alarm.at).max().unwrap_or(0);
-        // Beside a reader, bbolt never reuses a page by which it has grown the file. And while etcd
-        // pauses between two batches of a compaction, it applies any number of entries.
+        // While a reader is open, bbolt never reuses the pages by which it has grown the file. And
+        // while etcd pauses between two batches of a compaction, it applies any number of entries.
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
         if most < quota && is_real && (readers > 0 || has_paused) {
             return report.not_checked(

@@ -11,7 +11,7 @@ impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
     pub(super) fn files(&self, report: &mut Report) {
         let mut requested: Option<(&ResourceSample, FileStats)> = None;
-        // The newest snapshot index at the time each purge was requested.
+        // For each requested purge, the newest snapshot index that the member had at that time.
         let mut known: Vec<(u64, u64)> = Vec::new();
         let mut done = None;
         for measurements in self.measurements {
@@ -51,7 +51,8 @@ impl Process<'_> {
     }
 }
 
-/// Describes the excess files left by a purge that knew of `snapshot`.
+/// Describes the files that a purge should have deleted. `snapshot` is the newest snapshot index
+/// when the purge was requested.
 fn excess(
     measurements: &ResourceSample,
     files: FileStats,

@@ -17,8 +17,9 @@ const KINDS: [(&str, Count); 3] = [
 ];
 
 impl Process<'_> {
-    /// Nothing is held through the whole last round of a quiet period, in which no client has asked
-    /// for it, and no new state was pinned.
+    /// Checks that no resource is held for the whole last raft round of a recovery period. A round
+    /// is skipped if a client requested a snapshot or a defragmentation, or if the member pinned a
+    /// new state.
     pub(super) fn held(&self, health: &Health<'_>, report: &mut Report) {
         for period in health.quiet_periods() {
             let since = period.until.before(health.bounds.round());

@@ -28,7 +28,8 @@ use detsim_spec::requests::{Step, taken};
 /// A member refuses writes when it has more committed entries than this left to apply.
 const BEHIND_MAX: u64 = 5_000;
 
-/// With early log compaction, the number of entries applied between attempts.
+/// If a member compacts its log between snapshots, the number of entries that it applies between
+/// attempts.
 const CUT_EVERY: u64 = 100;
 
 /// etcd's limit on in-flight appends to one peer.
@@ -89,7 +90,8 @@ impl Process<'_> {
         report.blame_member(self.history, rule, (sample.member, sample.at), what);
     }
 
-    /// The in-memory log keeps only the configured catch-up entries below the database's index.
+    /// Checks that the in-memory log keeps only the configured catch-up entries below the
+    /// database's index.
     fn log(&self, report: &mut Report) {
         let mut since: Option<&LogStats> = None;
         for measurements in self.measurements {
@@ -120,7 +122,7 @@ impl Process<'_> {
         }
     }
 
-    /// A member that is above its quota acknowledges no put.
+    /// Checks that a member whose database is above its quota acknowledges no put.
     fn quota(&self, report: &mut Report) {
         let is_above = |sample: &ResourceSample| {
             sample.quota_bytes.is_some_and(|quota| sample.database_bytes >= quota)
@@ -232,12 +234,13 @@ fn has_put(operation: &Operation) -> bool {
     taken(&operation.call, reply).steps.iter().any(|step| matches!(step, Step::Put { .. }))
 }
 
-/// The index that the database covered at the last log compaction between two samples, if one was
-/// certainly due.
+/// The index that the database covered at the last log compaction between two samples. `None`
+/// unless a compaction was certainly due.
 fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
     let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
     let early = is_looked_at.then(|| before.applied.min(before.covered));
     let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);
-    // A saved snapshot restarts the count, though on a slow disk it is older than the database.
+    // Prefer the snapshot. Saving one restarts the count of entries, although on a slow disk the
+    // snapshot is older than the database.
     saved.or(early)
 }

@@ -18,7 +18,7 @@ impl WatchState<'_> {
         let reason = message.cancel_reason.as_str();
 
         let fits = match reason {
-            // A refusal has no other field that a client acts on.
+            // A cancellation must not also carry events, or both a reason and a compact revision.
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
             "" if message.compact_revision != 0 => return self.compacted(message),
@@ -39,7 +39,8 @@ impl WatchState<'_> {
         }
     }
 
-    /// Whether the watch is of a client whose requests to cancel are not recorded.
+    /// Whether the client may have cancelled the watch itself. The history does not record that for
+    /// applications and imported watches.
     fn may_have_cancelled(&self) -> bool {
         self.history.app_of(self.operation.client).is_some() || has_imported_watches(self.history)
     }
@@ -47,7 +48,8 @@ impl WatchState<'_> {
     /// Checks that the compaction happened, and that the watch needed a compacted revision.
     fn compacted(&mut self, message: &WatchMessage) {
         let compacted = message.compact_revision;
-        // The revisions of an external cluster's other clients have no numbers of their own.
+        // The revisions that other clients of an external cluster made are left out of the
+        // numbering, so the compaction may really be just after `next`.
         let may_be_between = self.history.external.is_some() && self.next == compacted;
         let is_needed = self.has_diverged || self.next < compacted || may_be_between;
         if !is_needed {

@@ -23,7 +23,8 @@ enum WatchPhase {
     Open,
     /// The watch was cancelled.
     Cancelled,
-    /// The member has also confirmed the client's own cancellation, which followed.
+    /// After the member cancelled the watch, the client cancelled it too, and the member has
+    /// confirmed that.
     Closed,
 }
 
@@ -33,11 +34,11 @@ pub(in crate::check) struct WatchState<'a> {
     operation: &'a Operation,
     watch: &'a Watch,
     timeline: Option<&'a Timeline>,
-    /// The guarantees that its responses have violated, with their times.
+    /// The guarantees that the watch's responses have violated, each with the time of the response.
     pub violations: Vec<(Time, Disagreement)>,
-    /// The revision of the first change that it has skipped.
+    /// The revision of the first change that the watch has skipped.
     pub missed: Option<i64>,
-    /// When the response arrived that is being checked.
+    /// The arrival time of the response that is being checked.
     now: Time,
     stage: WatchPhase,
     /// The revision in the header of `created`.
@@ -46,7 +47,7 @@ pub(in crate::check) struct WatchState<'a> {
     first: i64,
     /// All required events before this revision have been delivered.
     next: i64,
-    /// Events of revision `next` that have been delivered.
+    /// The number of events of revision `next` that have been delivered.
     delivered_of_next: usize,
     /// The last header's revision.
     header: i64,
@@ -54,7 +55,7 @@ pub(in crate::check) struct WatchState<'a> {
     progress: i64,
     /// The last event's revision and whether its response is complete.
     last: Option<(i64, bool)>,
-    /// The events of that revision, by key and kind.
+    /// The key of each event of the last revision, and whether the event was a delete.
     of_last: BTreeSet<(Blob, bool)>,
     /// How many events the watch has received.
     pub events: usize,
@@ -62,8 +63,8 @@ pub(in crate::check) struct WatchState<'a> {
     has_diverged: bool,
 }
 
-/// Whether an event matches a change except for its version and create revision, and these depend
-/// on an earlier change of the key that may not have happened.
+/// Whether an event differs from a change only in its version and create revision, and an earlier
+/// change of the key is a guess of the search. A wrong guess would explain that difference.
 fn differs_by_doubt(timeline: &Timeline, event: &Event, change: &Change) -> bool {
     let Change { kv, is_delete } = change;
     let (create_revision, version) = (kv.create_revision, kv.version);
@@ -73,8 +74,8 @@ fn differs_by_doubt(timeline: &Timeline, event: &Event, change: &Change) -> bool
         && earlier.any(|it| it.kv.key == kv.key && timeline.is_uncertain(it.kv.mod_revision))
 }
 
-/// The other states that a key may have had at `revision`: undoes its changes, newest first, as
-/// long as they are doubtful.
+/// The other states that a key may have had at `revision`, if the search guessed its last changes.
+/// Undoes those changes one by one, newest first.
 fn earlier<'t>(
     timeline: &'t Timeline,
     key: &'t Blob,
@@ -90,7 +91,8 @@ fn earlier<'t>(
     })
 }
 
-/// Whether the watches were imported, which shows in their first message.
+/// Whether the watches were imported from another tool. The importer marks their first message with
+/// an unrecorded compact revision.
 fn has_imported_watches(history: &History) -> bool {
     history.watched.first().is_some_and(|it| it.message.compact_revision == UNRECORDED)
 }
@@ -246,8 +248,10 @@ impl<'a> WatchState<'a> {
         }
     }
 
-    /// A watch from the current revision is registered before its `created` response is built, so
-    /// it may also get events up to that revision, but none that its member had already reported.
+    /// Moves the start of a watch from the current revision back to `revision`, if etcd allows
+    /// that. Such a watch is registered before its `created` response is built, so it may get
+    /// events from before that response's revision. It may not get revisions that its member had
+    /// already returned.
     fn begins_earlier(&mut self, revision: i64) {
         let is_first = self.watch.start_revision == 0 && self.last.is_none();
         if is_first && revision < self.first && revision > self.known_before() {
@@ -262,7 +266,8 @@ impl<'a> WatchState<'a> {
         earlier.filter_map(Operation::revision).max().unwrap_or(0)
     }
 
-    /// Checks that a header's revision exists, covers its events, and decreases only in a batch.
+    /// Checks that a header's revision exists and covers the response's events. It may decrease
+    /// only when a watcher catches up in batches.
     fn header(&mut self, message: &WatchMessage) {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
@@ -282,8 +287,9 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::WatchHeader, text);
         }
-        // A watcher that is far behind gets its events in batches. One that had to wait for room
-        // has the last revision that it covers, and the others have the store's.
+        // A watcher that is far behind gets its events in batches. If a batch had to wait for room
+        // in the stream, its header has the last revision of the batch. Other batches have the
+        // store's revision.
         let delivered = self.last.map_or(self.first - 1, |(revision, _)| revision);
         let batch = self.history.settings.watch_batch_revisions as i64;
         let is_batch = newest_event.is_some() && message.revision - delivered >= batch;
@@ -398,7 +404,7 @@ impl<'a> WatchState<'a> {
         }
     }
 
-    /// Whether an imported event, which has no version, rightly says if it creates its key.
+    /// Whether an imported event, which has no version, is right about whether it creates its key.
     fn is_create_fits(&self, event: &Event) -> bool {
         let changes =
             self.timeline.map_or(&[][..], |it| it.model.changes_at(event.kv.mod_revision));
@@ -466,7 +472,8 @@ impl<'a> WatchState<'a> {
         self.previous(event, timeline);
     }
 
-    /// The first undelivered change below `revision`, ignoring doubtful ones.
+    /// The first undelivered change below `revision`. Changes that the search has only guessed are
+    /// ignored.
     fn owed_before(&self, revision: i64) -> Option<&'a Change> {
         let timeline = self.timeline?;
         let watch = self.watch;
@@ -547,7 +554,8 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::Bookmarkable, text);
         }
-        // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
+        // The notification may have been meant for the stream's older watches (contract-api.md,
+        // section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
         if !may_be_overtaken {
             self.begins_earlier(reported + 1);
@@ -570,7 +578,7 @@ impl<'a> WatchState<'a> {
                 missing.kv.key, missing.kv.mod_revision
             );
             if may_be_premature {
-                // The events may still follow, and are checked as if it had not come.
+                // The events may still follow, and are checked as if the notification had not come.
                 return self.violate(Rule::OvertakenProgress, text);
             }
             self.has_diverged = true;

@@ -173,9 +173,9 @@ fn a_promoted_learner_has_a_non_empty_log() {
     assert_eq!(broken(|run| run.committed.extend(added_twice())), Vec::<String>::new());
 }
 
-/// The findings for three founders and a fourth member, of which only the leader and a `helper`
-/// sync. The leader is always in time. The helper's vote and its entry are late by so much. The
-/// last change of members only updates a URL.
+/// The findings for three initial members and a fourth member, of which only the leader and a
+/// `helper` sync. The leader always syncs in time. `late` has the delays of the helper's vote and
+/// of its entry. The last membership change only updates a URL.
 fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
     let script = elected_with(helper, is_fourth_learner, late);
     check(&script.history, Some(&script.internals)).findings.into_iter().map(|it| it.rule).collect()

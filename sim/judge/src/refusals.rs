@@ -67,7 +67,7 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
 /// or an acquisition, before it failed. It also did if it only missed a file that describes the
 /// machine, which libraries probe for. Neither counts if its last output has an error that the
 /// sandbox returns.
-fn is_outlived(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
+fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
     const ERRORS: [&str; 6] = [
         "no such file",
         "not implemented",
@@ -93,7 +93,7 @@ pub(crate) fn remark(run: &RunRecord) -> Option<String> {
     failures(run).filter(|_| !run.findings.is_empty()).find_map(|(at, host, _)| {
         let app = run.history.app_on(host)?;
         let outlived =
-            refused(&run.history, app, at).filter(|it| is_outlived(&run.history, app, it, at));
+            refused(&run.history, app, at).filter(|it| has_coped_with(&run.history, app, it, at));
         let what = Vec::from_iter(outlived.map(|it| format!("cannot {}", it.what)));
         (!what.is_empty()).then(|| {
             format!(
@@ -108,8 +108,9 @@ pub(crate) fn remark(run: &RunRecord) -> Option<String> {
 /// Describes a failure by the refusals that may have caused it, if there are any.
 fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Option<String> {
     let app = history.app_on(host)?;
-    let refusals =
-        Vec::from_iter(refused(history, app, at).filter(|it| !is_outlived(history, app, it, at)));
+    let refusals = Vec::from_iter(
+        refused(history, app, at).filter(|it| !has_coped_with(history, app, it, at)),
+    );
     let (name, line) = (history.app_name(app), app.line);
     let last_words = match refusals.last()?.last_words.as_deref() {
         None | Some("") => String::new(),

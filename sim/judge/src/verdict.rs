@@ -46,7 +46,8 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.checked, run.not_checked) = coverage(&run);
 
     observed.extend(run.checks.iter().flat_map(|report| report.findings.iter().cloned()));
-    (run.expected, run.findings) = observed.into_iter().partition(|it| is_meant(&run.policy, it));
+    (run.expected, run.findings) =
+        observed.into_iter().partition(|it| is_expected_or_allowed(&run.policy, it));
     take_consequences(&mut run);
     let warnings = take_warnings(&mut run);
     let of_ending = findings_of_ending(&run, excuse.is_some());
@@ -164,7 +165,7 @@ fn take_accepted<'a>(
             // One bug can look like another, so all matching bugs must be accepted.
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)
-                && !is_meant(&run.policy, finding);
+                && !is_expected_or_allowed(&run.policy, finding);
             for label in labels.into_iter().filter(|_| is_accepted) {
                 let alike = kept.iter().filter(|it| it.defect == label.defect).count();
                 kept.extend((alike < ACCEPTED_KEPT_MAX).then_some(label));
@@ -176,7 +177,7 @@ fn take_accepted<'a>(
 }
 
 /// Whether the scenario expects or allows a finding.
-fn is_meant(policy: &Policy, finding: &Finding) -> bool {
+fn is_expected_or_allowed(policy: &Policy, finding: &Finding) -> bool {
     policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))
 }
 

@@ -328,7 +328,7 @@ impl Judge<'_> {
         }
         let lost = self.lost();
         if !lost.is_empty() || !flaws.is_empty() {
-            flaws.retain(|flaw| lost.is_empty() || flaw.rule != Rule::IncompatibleOrder);
+            flaws.retain(|violation| lost.is_empty() || violation.rule != Rule::IncompatibleOrder);
             flaws.extend(lost);
             return Err(flaws);
         }

@@ -118,8 +118,8 @@ pub enum Judgement {
 /// Checks a history. The search takes at most `steps` steps.
 pub fn judge(history: &History, steps: u64) -> Judgement {
     match &history.effects {
-        Effects::States(initial, touches) => {
-            states::judge(&history.operations, touches, initial, steps)
+        Effects::States(initial, accesses) => {
+            states::judge(&history.operations, accesses, initial, steps)
         }
         Effects::Growing(shape, growths) => growing::judge(&history.operations, growths, *shape),
     }

@@ -15,9 +15,9 @@ use super::{Operation, Violation};
 enum Vertex {
     Operation(usize),
     /// Follows all writers of a version and precedes all its readers.
-    Made(u32),
+    Written(u32),
     /// Follows all readers of a version and precedes all writers of the next.
-    Found(u32),
+    Read(u32),
 }
 
 /// The dependency graph.
@@ -62,24 +62,24 @@ impl Order {
         self.objects += 1;
         let mut last: Option<u32> = None;
         for (index, version) in versions.iter().enumerate() {
-            let made = self.mark(Vertex::Made(object));
-            for &maker in &version.writers {
-                self.after[maker].push(made);
+            let written = self.mark(Vertex::Written(object));
+            for &writer in &version.writers {
+                self.after[writer].push(written);
                 if let Some(last) = last {
-                    self.after[last as usize].push(maker as u32);
+                    self.after[last as usize].push(writer as u32);
                 }
             }
-            let found = self.mark(Vertex::Found(object));
-            self.after[made as usize].push(found);
+            let read = self.mark(Vertex::Read(object));
+            self.after[written as usize].push(read);
             let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
-            for &finder in &version.readers {
-                self.after[made as usize].push(finder as u32);
+            for &reader in &version.readers {
+                self.after[written as usize].push(reader as u32);
                 // The sole writer of the next version may also have read this one.
-                if next != [finder] {
-                    self.after[finder].push(found);
+                if next != [reader] {
+                    self.after[reader].push(read);
                 }
             }
-            last = Some(found);
+            last = Some(read);
         }
     }
 
@@ -123,8 +123,8 @@ impl Order {
     fn cycle(&self, waits: &[u32]) -> Vec<u32> {
         /// How many cycles to compare; enough to find a short one.
         const STARTS_MAX: usize = 64;
-        let is_knotted = |node: &u32| waits[*node as usize] > 0;
-        let starts = (0..self.nodes.len() as u32).filter(is_knotted);
+        let is_left_over = |node: &u32| waits[*node as usize] > 0;
+        let starts = (0..self.nodes.len() as u32).filter(is_left_over);
         let starts =
             starts.filter(|&node| matches!(self.nodes[node as usize], Vertex::Operation(_)));
         let cycles = starts.filter_map(|start| self.cycle_through(start, waits));
@@ -171,19 +171,19 @@ impl Order {
             let from = self.nodes[pair[0] as usize];
             let to = self.nodes[pair[1] as usize];
             match (from, to) {
-                (Vertex::Operation(from), Vertex::Made(of) | Vertex::Found(of))
+                (Vertex::Operation(from), Vertex::Written(of) | Vertex::Read(of))
                     if object != Some(of) =>
                 {
                     object = Some(of);
                     operations.push(from);
                     kinds.push(DependencyKind {
-                        misses: matches!(to, Vertex::Found(_)),
+                        misses: matches!(to, Vertex::Read(_)),
                         finds: false,
                     });
                 }
-                (Vertex::Made(_) | Vertex::Found(_), Vertex::Operation(_)) => {
+                (Vertex::Written(_) | Vertex::Read(_), Vertex::Operation(_)) => {
                     let last = kinds.last_mut().expect("an operation came before");
-                    last.finds = matches!(from, Vertex::Made(_));
+                    last.finds = matches!(from, Vertex::Written(_));
                 }
                 _ => {}
             }

@@ -69,7 +69,7 @@ impl<'a> Position<'a> {
             }
         };
         machine.required.iter().for_each(|item| give(&item.steps, 1));
-        machine.optional.iter().for_each(|alike| give(&alike.steps, alike.members.len() as u32));
+        machine.optional.iter().for_each(|class| give(&class.steps, class.members.len() as u32));
         for step in machine.required.iter().flat_map(|item| &item.steps) {
             if let Precondition::Is(value) = step.meets {
                 expected[value.0 as usize] += 1;
@@ -112,7 +112,7 @@ impl<'a> Position<'a> {
     pub fn steps(&self, what: Candidate) -> &[Step<Value>] {
         match what {
             Candidate::Required(item) => &self.machine.required[item as usize].steps,
-            Candidate::Optional(alike) => &self.machine.optional[alike as usize].steps,
+            Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
         }
     }
 
@@ -120,7 +120,7 @@ impl<'a> Position<'a> {
     pub fn operation(&self, what: Candidate) -> usize {
         match what {
             Candidate::Required(item) => self.machine.required[item as usize].operation,
-            Candidate::Optional(alike) => self.machine.optional[alike as usize].members[0].1,
+            Candidate::Optional(class) => self.machine.optional[class as usize].members[0].1,
         }
     }
 
@@ -208,15 +208,15 @@ impl<'a> Position<'a> {
         let steps = match what {
             Candidate::Required(item) => &self.machine.required[item as usize].steps,
             Candidate::Optional(_) if self.supply == Supply::Endless => return,
-            Candidate::Optional(alike) => {
-                let used = &mut self.used[alike as usize];
+            Candidate::Optional(class) => {
+                let used = &mut self.used[class as usize];
                 *used = used.wrapping_add_signed(-change);
                 match (*used, change) {
-                    (1, -1) => self.in_use.push(alike),
+                    (1, -1) => self.in_use.push(class),
                     (0, _) => drop(self.in_use.pop()),
                     _ => {}
                 }
-                &self.machine.optional[alike as usize].steps
+                &self.machine.optional[class as usize].steps
             }
         };
         for step in steps {

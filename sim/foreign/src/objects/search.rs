@@ -265,7 +265,7 @@ impl<'a> Search<'a> {
     fn continuations(&mut self, until: u64) {
         let helpers = self.unknown.helpers(&mut self.at, &self.callable, until);
         let is_stuck = helpers.is_empty() || self.goal == Goal::Longest;
-        self.put_off(helpers);
+        self.defer(helpers);
         let first = self.untried.len();
         let callable = self.callable.iter().map(|item| Candidate::Required(*item));
         self.untried.extend(callable.filter(|what| self.at.fits(*what)));
@@ -282,7 +282,7 @@ impl<'a> Search<'a> {
     }
 
     /// Defers optional operations until the alternatives of the last few steps are exhausted.
-    fn put_off(&mut self, helpers: Vec<Candidate>) {
+    fn defer(&mut self, helpers: Vec<Candidate>) {
         /// How many steps back alternatives take priority.
         const BEFORE: usize = 32;
         if helpers.is_empty() {
@@ -306,8 +306,8 @@ impl<'a> Search<'a> {
     fn note_stuck(&mut self, item: u32) {
         let at = &self.at;
         let steps = at.steps(Candidate::Required(item));
-        let objecting = steps.iter().find(|step| !at.meets(step)).or(steps.first());
-        let cell = objecting.map(|step| step.cell);
+        let mismatching = steps.iter().find(|step| !at.meets(step)).or(steps.first());
+        let cell = mismatching.map(|step| step.cell);
         let writes =
             |step: &Step<Value>| Some(step.cell) == cell && step.does != CellEffect::Nothing;
         self.note(|at| {

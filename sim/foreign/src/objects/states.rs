@@ -104,15 +104,15 @@ impl Machine {
 /// Checks a history by search.
 pub(super) fn judge(
     operations: &[Operation],
-    touches: &[Vec<CellAccess>],
+    accesses: &[Vec<CellAccess>],
     initial: &str,
     steps: u64,
 ) -> Judgement {
-    let (mut machine, flaws) = Draft::of(operations, touches, initial).machine();
-    if !flaws.is_empty() {
-        return Judgement::NotLinearizable(flaws);
+    let (mut machine, violations) = Draft::of(operations, accesses, initial).machine();
+    if !violations.is_empty() {
+        return Judgement::NotLinearizable(violations);
     }
-    let unwritten = unwritten(&machine, operations, touches);
+    let unwritten = unwritten(&machine, operations, accesses);
     if !unwritten.is_empty() {
         return Judgement::NotLinearizable(unwritten);
     }
@@ -129,12 +129,12 @@ pub(super) fn judge(
 /// The longest legal partial order; `None` if all operations can be ordered.
 pub(super) fn longest_order(
     operations: &[Operation],
-    touches: &[Vec<CellAccess>],
+    accesses: &[Vec<CellAccess>],
     initial: &str,
 ) -> Option<LongestOrder<usize>> {
-    let (mut machine, flaws) = Draft::of(operations, touches, initial).machine();
+    let (mut machine, violations) = Draft::of(operations, accesses, initial).machine();
     // An operation that contradicts itself fits nowhere.
-    for flaw in flaws {
+    for flaw in violations {
         let item = machine.required.binary_search_by_key(&flaw.operations[0], |it| it.operation);
         if let Ok(item) = item {
             machine.required[item].steps[0].meets = Precondition::Is(UNOBSERVED);
@@ -153,7 +153,7 @@ struct Draft<'a> {
     steps: Vec<(usize, Vec<Step<Content>>)>,
     cells: BTreeMap<(&'a str, CellKind), usize>,
     texts: Vec<String>,
-    flaws: Vec<Violation>,
+    violations: Vec<Violation>,
 }
 
 /// Which part of a register a cell holds.
@@ -166,27 +166,27 @@ enum CellKind {
 impl<'a> Draft<'a> {
     fn of(
         operations: &'a [Operation],
-        touches: &'a [Vec<CellAccess>],
+        accesses: &'a [Vec<CellAccess>],
         initial: &'a str,
     ) -> Draft<'a> {
-        let has_versions = touches.iter().flatten().any(|touch| touch.version.is_some());
+        let has_versions = accesses.iter().flatten().any(|touch| touch.version.is_some());
         let mut draft = Draft {
             operations,
             initial,
             steps: Vec::with_capacity(operations.len()),
             cells: BTreeMap::new(),
             texts: Vec::new(),
-            flaws: Vec::new(),
+            violations: Vec::new(),
         };
-        for (index, (operation, touches)) in operations.iter().zip(touches).enumerate() {
+        for (index, (operation, accesses)) in operations.iter().zip(accesses).enumerate() {
             if operation.end == End::Failed {
                 continue;
             }
-            let mut steps: Vec<Step<Content>> = Vec::with_capacity(touches.len());
-            for touch in touches {
+            let mut steps: Vec<Step<Content>> = Vec::with_capacity(accesses.len());
+            for touch in accesses {
                 if let Err(text) = draft.touch(&mut steps, touch, operation.end) {
                     let text = format!("{}: {text}", operation.name());
-                    draft.flaws.push(Violation {
+                    draft.violations.push(Violation {
                         rule: Rule::Internal,
                         operations: vec![index],
                         text,
@@ -307,7 +307,7 @@ impl<'a> Draft<'a> {
             EquivalentOps { steps, members }
         };
         let optional = alike.into_iter().map(gather).collect();
-        (Machine { required, optional, initial, values, texts: self.texts }, self.flaws)
+        (Machine { required, optional, initial, values, texts: self.texts }, self.violations)
     }
 
     fn values(&self) -> Values {
@@ -356,7 +356,7 @@ impl Step<Content> {
 fn unwritten(
     machine: &Machine,
     operations: &[Operation],
-    touches: &[Vec<CellAccess>],
+    accesses: &[Vec<CellAccess>],
 ) -> Vec<Violation> {
     let Machine { required, initial, values, .. } = machine;
     let mut is_given = vec![false; values.count()];
@@ -375,7 +375,7 @@ fn unwritten(
                 && !std::mem::replace(&mut is_given[value as usize], true)
                 && let Content::Text(text) = values.content(value)
             {
-                found.push(no_writer(operations, touches, item.operation, text));
+                found.push(no_writer(operations, accesses, item.operation, text));
             }
         }
     }
@@ -385,7 +385,7 @@ fn unwritten(
 /// Classifies an impossible read as an aborted read, an intermediate read or an unwritten value.
 fn no_writer(
     operations: &[Operation],
-    touches: &[Vec<CellAccess>],
+    accesses: &[Vec<CellAccess>],
     reader: usize,
     value: &str,
 ) -> Violation {
@@ -393,7 +393,7 @@ fn no_writer(
         Access::Write(new) | Access::Swap(_, new) => new == value,
         _ => false,
     };
-    let writer = touches.iter().position(|touches| touches.iter().any(writes));
+    let writer = accesses.iter().position(|accesses| accesses.iter().any(writes));
     let (rule, why) = match writer.map(|writer| &operations[writer]) {
         Some(writer) if writer.end == End::Failed => (
             Rule::AbortedRead,

@@ -8,9 +8,9 @@ use super::values::{UNOBSERVED, Value};
 /// Precomputed facts about the optional operations.
 pub(super) struct Unknown {
     /// The classes of optional operations that write each value.
-    givers: Vec<Vec<u32>>,
+    writers_of: Vec<Vec<u32>>,
     /// For each value, whether an optional operation has it as a precondition.
-    is_passed: Vec<bool>,
+    is_needed_by_optional: Vec<bool>,
     /// Whether any required operation has a `Not` precondition.
     has_unequal: bool,
     /// For each observed version, whether a required operation created it.
@@ -25,18 +25,18 @@ impl Unknown {
     pub fn of(machine: &Machine) -> Unknown {
         let Machine { required, optional, values, .. } = machine;
         let count = values.count();
-        let mut givers = vec![Vec::new(); count];
-        let mut is_passed = vec![false; count];
+        let mut writers_of = vec![Vec::new(); count];
+        let mut is_needed_by_optional = vec![false; count];
         let is_plain = machine.steps().all(|steps| {
             steps.len() == 1 && !matches!(steps[0].does, CellEffect::Append(_) | CellEffect::Next)
         });
-        for (alike, steps) in (0..).zip(optional.iter().map(|alike| &alike.steps)) {
+        for (class, steps) in (0..).zip(optional.iter().map(|class| &class.steps)) {
             for step in steps {
                 if let Precondition::Is(value) = step.meets {
-                    is_passed[value.0 as usize] = true;
+                    is_needed_by_optional[value.0 as usize] = true;
                 }
                 if is_plain && let CellEffect::Set(value) = step.does {
-                    givers[value.0 as usize].push(alike);
+                    writers_of[value.0 as usize].push(class);
                 }
             }
         }
@@ -48,7 +48,7 @@ impl Unknown {
                 is_made[values.next(version).0 as usize] = true;
             }
         }
-        Unknown { givers, is_passed, has_unequal, is_made, is_plain }
+        Unknown { writers_of, is_needed_by_optional, has_unequal, is_made, is_plain }
     }
 
     /// The optional operations worth trying here. `callable` are the required operations that can
@@ -61,7 +61,7 @@ impl Unknown {
             return self.plain_helpers(at, callable, until);
         }
         let all = 0..at.used.len() as u32;
-        let open: Vec<u32> = all.filter(|alike| is_open(at, *alike, until)).collect();
+        let open: Vec<u32> = all.filter(|class| is_open(at, *class, until)).collect();
         let open = open.into_iter().map(Candidate::Optional);
         open.filter(|what| at.fits(*what) && self.is_selected(at, *what)).collect()
     }
@@ -75,25 +75,26 @@ impl Unknown {
             Some(version) if version != UNOBSERVED => !self.is_made[version.0 as usize],
             _ => steps.iter().any(|step| {
                 let after = at.after(step);
-                after != at.cells[step.cell] && self.is_sought(at, after)
+                after != at.cells[step.cell] && self.is_still_needed(at, after)
             }),
         }
     }
 
     /// Whether a class of optional operations can still be useful. If not, it does not matter how
     /// many of them were used.
-    pub fn is_useful(&self, at: &Position<'_>, alike: u32) -> bool {
-        at.steps(Candidate::Optional(alike)).iter().any(|step| match step.does {
-            CellEffect::Set(value) => self.is_sought(at, value),
+    pub fn is_useful(&self, at: &Position<'_>, class: u32) -> bool {
+        at.steps(Candidate::Optional(class)).iter().any(|step| match step.does {
+            CellEffect::Set(value) => self.is_still_needed(at, value),
             _ => true,
         })
     }
 
     /// Whether a value, or an extension of it, still has to be read.
-    fn is_sought(&self, at: &Position<'_>, value: Value) -> bool {
-        let is_sought =
-            |reached: u32| at.expected[reached as usize] > 0 || self.is_passed[reached as usize];
-        self.has_unequal || at.machine.values.reach(value).any(is_sought)
+    fn is_still_needed(&self, at: &Position<'_>, value: Value) -> bool {
+        let is_still_needed = |reached: u32| {
+            at.expected[reached as usize] > 0 || self.is_needed_by_optional[reached as usize]
+        };
+        self.has_unequal || at.machine.values.reach(value).any(is_still_needed)
     }
 
     /// Selects the helpers if all operations are plain register accesses. These are the writes of a
@@ -101,28 +102,28 @@ impl Unknown {
     /// chain of swaps. For each value a swap is preferred to a write, because the unused write can
     /// replace a swap later.
     fn plain_helpers(&self, at: &Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
-        let wanting = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
-        let mut expected: Vec<Step<Value>> = wanting.filter(|step| !at.meets(step)).collect();
+        let next_steps = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
+        let mut expected: Vec<Step<Value>> = next_steps.filter(|step| !at.meets(step)).collect();
         let mut helpers: Vec<(Value, bool, u32)> = Vec::new();
         let mut done = 0;
         while let Some(&Step { cell, meets, .. }) = expected.get(done) {
             done += 1;
             let values = match meets {
                 Precondition::Is(value) => value.0..value.0 + 1,
-                _ => 0..self.givers.len() as u32,
+                _ => 0..self.writers_of.len() as u32,
             };
             let helps = |value: &Value| match meets {
                 Precondition::Not(unwanted) => *value != unwanted,
                 _ => *value != UNOBSERVED,
             };
             for value in values.map(Value).filter(helps) {
-                for &alike in &self.givers[value.0 as usize] {
-                    let step = at.steps(Candidate::Optional(alike))[0];
-                    if step.cell != cell || !is_open(at, alike, until) {
+                for &class in &self.writers_of[value.0 as usize] {
+                    let step = at.steps(Candidate::Optional(class))[0];
+                    if step.cell != cell || !is_open(at, class, until) {
                         continue;
                     }
                     if at.meets(&step) {
-                        helpers.push((value, step.meets == Precondition::Any, alike));
+                        helpers.push((value, step.meets == Precondition::Any, class));
                     } else if !expected.contains(&step) {
                         expected.push(step);
                     }
@@ -131,12 +132,12 @@ impl Unknown {
         }
         helpers.sort_unstable();
         helpers.dedup_by_key(|(value, ..)| *value);
-        helpers.into_iter().map(|(.., alike)| Candidate::Optional(alike)).collect()
+        helpers.into_iter().map(|(.., class)| Candidate::Optional(class)).collect()
     }
 }
 
 /// Whether the class has an unused operation that was invoked by `until`.
-fn is_open(at: &Position<'_>, alike: u32, until: u64) -> bool {
-    let members = &at.machine.optional[alike as usize].members;
-    members.get(at.used[alike as usize] as usize).is_some_and(|(invoked, _)| *invoked <= until)
+fn is_open(at: &Position<'_>, class: u32, until: u64) -> bool {
+    let members = &at.machine.optional[class as usize].members;
+    members.get(at.used[class as usize] as usize).is_some_and(|(invoked, _)| *invoked <= until)
 }

@@ -148,11 +148,11 @@ impl Report {
 
     /// Counts an obligation that is waived.
     pub fn exempt(&mut self, rule: Rule, exemption: Waiver) {
-        self.is_owed(rule, Some(exemption));
+        self.is_required(rule, Some(exemption));
     }
 
     /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.
-    pub fn is_owed(&mut self, rule: Rule, exemption: Option<Waiver>) -> bool {
+    pub fn is_required(&mut self, rule: Rule, exemption: Option<Waiver>) -> bool {
         *self.obligations.entry((rule, exemption)).or_default() += 1;
         exemption.is_none()
     }

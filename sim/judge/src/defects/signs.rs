@@ -68,7 +68,7 @@ pub(super) const SIGNS: &[Sign] = &[
     ("20707", Rules(&[Rule::NotRefused]), |case| {
         case.watch().is_some_and(|(_, watch)| watch.start_revision < 0)
     }),
-    ("21174", Rules(&[Rule::AfterCancel]), |case| case.compaction_was_told_again()),
+    ("21174", Rules(&[Rule::AfterCancel]), |case| case.compaction_was_reported_again()),
     ("21671", Rules(&[Rule::StatusCode]), |case| case.lessor_was_not_primary()),
     ("22209", Rules(&[Rule::WrongReply, Rule::WrongLocalRead]), |case| {
         case.only_lacks_leases_of_keys_only_ranges()

@@ -34,8 +34,8 @@ pub(super) fn call(request: &Request) -> Result<Call, String> {
     };
     call.ok_or_else(|| {
         format!(
-            "a request of type `{}`; supported are range, txn, leaseGrant, leaseRevoke, compact and \
-             defragment, each with its field",
+            "a request of type `{}`; supported are range, txn, leaseGrant, leaseRevoke, compact \
+             and defragment, each with its field",
             request.r#type
         )
     })

@@ -76,9 +76,9 @@ fn agree(
 }
 
 fn touch(effects: &Effects, operations: &[Operation], held: &mut Contents, index: usize) -> bool {
-    let Effects::States(initial, touches) = effects else { panic!("they are of registers") };
+    let Effects::States(initial, accesses) = effects else { panic!("they are of registers") };
     let is_observed = operations[index].end == End::Done;
-    touches[index].iter().all(|touch| {
+    accesses[index].iter().all(|touch| {
         let held = held.entry(touch.key.clone()).or_insert_with(|| vec![initial.clone()]);
         let mut value = held.last().expect("there is the first one").clone();
         let fits = match &touch.access {
@@ -124,8 +124,8 @@ fn register_verdicts_match_brute_force() {
             6 if operation.end == End::Done => Access::FailedCas(value(rng)),
             _ => Access::Swap(value(rng), value(rng)),
         };
-        let touches = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
-        Effects::States("a".to_owned(), touches)
+        let accesses = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
+        Effects::States("a".to_owned(), accesses)
     };
     agree("registers", draw, touch);
 }
@@ -145,8 +145,8 @@ fn versioned_register_verdicts_match_brute_force() {
             });
             vec![CellAccess { key: "x".to_owned(), access, version }]
         };
-        let touches = operations.iter().map(touch).collect();
-        Effects::States("a".to_owned(), touches)
+        let accesses = operations.iter().map(touch).collect();
+        Effects::States("a".to_owned(), accesses)
     };
     agree("versions", draw, touch);
 }
@@ -159,8 +159,8 @@ fn text_verdicts_match_brute_force() {
             2 => Access::Write(value(rng)),
             _ => Access::Append(value(rng)),
         };
-        let touches = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
-        Effects::States(String::new(), touches)
+        let accesses = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
+        Effects::States(String::new(), accesses)
     };
     agree("texts", draw, touch);
 }

@@ -43,7 +43,7 @@ pub struct Health<'a> {
     /// The windows of `BitRot`, which are looked up for every applied entry.
     rotten: Vec<Window>,
     /// The recovery periods in order, including the one at the end of the run.
-    quiet_periods: Vec<QuietPeriod>,
+    recovery_periods: Vec<QuietPeriod>,
     /// For each member, when it had which working leader. The spans cover the whole run without
     /// gaps. Empty without internals.
     spans: Vec<Vec<Span>>,
@@ -87,7 +87,7 @@ impl<'a> Health<'a> {
                 .copied()
                 .collect(),
             windows,
-            quiet_periods: quiet_periods(history, withheld),
+            recovery_periods: recovery_periods(history, withheld),
             spans: Vec::new(),
             excuses: OnceCell::new(),
             full_streams: OnceCell::new(),
@@ -210,15 +210,15 @@ impl<'a> Health<'a> {
 
     /// The recovery periods in order. These are the periods without faults in which a quorum is
     /// running.
-    pub(super) fn quiet_periods(&self) -> &[QuietPeriod] {
-        &self.quiet_periods
+    pub(super) fn recovery_periods(&self) -> &[QuietPeriod] {
+        &self.recovery_periods
     }
 
     /// The recovery period that contains `at`, if the member is one of those that must recover in
     /// it.
-    pub(super) fn quiet_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
+    pub(super) fn recovery_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
         let holds = |period: &&QuietPeriod| (period.healed..=period.until).contains(&at);
-        self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
+        self.recovery_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
     }
 
     /// Whether a window is about members or their clients, and not about an application's host.
@@ -302,7 +302,7 @@ impl<'a> Health<'a> {
 }
 
 /// The recovery periods in the middle of a run, and the one at its end if all faults were healed.
-fn quiet_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
+fn recovery_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
     if withheld.contains(&Exemption::Unhealed) {
         let requested: BTreeSet<MemberIndex> =
             history.operations.iter().map(|it| it.member).collect();

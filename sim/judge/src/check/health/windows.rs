@@ -116,14 +116,14 @@ fn downtimes(
 }
 
 fn lasting(history: &History, windows: &mut Vec<Window>) {
-    let mut cuts: Vec<(Time, Time)> = Vec::new();
+    let mut partitions: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {
             // TCP keeps backing off across partitions that overlap, so they count as one.
             FaultKind::Partition | FaultKind::Certificate => {
-                let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
+                let overlapping = partitions.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
-                cuts.push((since, to));
+                partitions.push((since, to));
                 let retransmitted = to.after(to.since(since)).after(RETRANSMISSION);
                 (Exemption::Partition, retransmitted.max(felt_until))
             }

@@ -18,13 +18,13 @@ use detsim_spec::outcomes::TIMED_OUT;
 use detsim_spec::outcomes::{NO_SPACE, is_timeout};
 use detsim_spec::watches::stream_of;
 
-use super::Unmet;
+use super::Obligation;
 use crate::check::Health;
 use crate::check::health::{Needs, Scope, Window};
 use crate::check::support::concurrency::requested;
 use crate::check::support::replay::compactions;
 
-type Excuse = fn(&Health<'_>, &Unmet<'_>) -> Option<Waiver>;
+type Excuse = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
 
 /// The report counts the exemption of the first row that applies.
 const EXCUSES: [Excuse; 21] = [
@@ -40,7 +40,7 @@ const EXCUSES: [Excuse; 21] = [
     busy_harness,
     slow_stream,
     future_revision,
-    |health, unmet| competing_change(health, unmet.operation),
+    |health, obligation| competing_change(health, obligation.operation),
     lost_change,
     aborted_transfer,
     overtaken_proposal,
@@ -52,21 +52,21 @@ const EXCUSES: [Excuse; 21] = [
 ];
 
 /// Why an obligation need not have been met, if there is a reason.
-pub(in crate::check) fn excuse(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    EXCUSES.iter().filter_map(|excuse| excuse(health, unmet)).find(|waiver| {
-        unmet.rule.exemptions().any(|own| own == waiver.exemption)
+pub(in crate::check) fn excuse(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    EXCUSES.iter().filter_map(|excuse| excuse(health, obligation)).find(|waiver| {
+        obligation.rule.exemptions().any(|own| own == waiver.exemption)
             && health.grants(waiver.exemption)
     })
 }
 
 /// Excuses a member that was not healthy for long enough, because of a fault or overload. This
 /// excuse never lasts beyond the deadline for recovery.
-fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let &Unmet { operation, needs, from, until, allowed, grace, .. } = unmet;
+fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let &Obligation { operation, needs, from, until, allowed, grace, .. } = obligation;
     let member = operation.member;
     let is_overdue = match allowed {
         None => is_after_recovery(health, operation),
-        Some(allowed) => health.quiet_periods().iter().any(|period| {
+        Some(allowed) => health.recovery_periods().iter().any(|period| {
             let within = health.history.recovery_within(period.until).max(allowed) + grace;
             let due = from.max(period.healed).after(within);
             period.survivors.contains(&member) && due < until.min(period.until)
@@ -85,11 +85,12 @@ fn impairment(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 /// Excuses a keep-alive or a request for a TTL while the leader is not healthy. etcd forwards these
 /// requests to the leader, which first applies its whole log. So a leader that is behind after a
 /// fault fails them, although its followers already serve writes.
-fn impaired_leader(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let &Unmet { operation, from, until, .. } = unmet;
+fn impaired_leader(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let &Obligation { operation, from, until, .. } = obligation;
     let is_forwarded =
         matches!(operation.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
-    if !is_forwarded || unmet.rule != Rule::NotServing || is_after_recovery(health, operation) {
+    if !is_forwarded || obligation.rule != Rule::NotServing || is_after_recovery(health, operation)
+    {
         return None;
     }
     health.history.process_of(operation)?.release?;
@@ -104,24 +105,24 @@ pub(super) fn is_after_recovery(health: &Health<'_>, operation: &Operation) -> b
         health.history.recovery_deadline(period) <= operation.invoked
             && operation.completed <= period.until
     };
-    health.quiet_period(operation.member, operation.invoked).is_some_and(is_due)
+    health.recovery_period(operation.member, operation.invoked).is_some_and(is_due)
         && error_of(operation).is_some_and(|text| is_unserved(&operation.call, text))
 }
 
 /// Excuses a member without a working leader for showing an expired lease, because it may not know
 /// of the expiry.
-fn impaired_answer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Operation { member, invoked, completed, .. } = *unmet.operation;
+fn impaired_answer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Operation { member, invoked, completed, .. } = *obligation.operation;
     health
-        .excuse(member, unmet.needs, (invoked, completed))
-        .filter(|_| unmet.rule == Rule::ExpiredLate)
+        .excuse(member, obligation.needs, (invoked, completed))
+        .filter(|_| obligation.rule == Rule::ExpiredLate)
 }
 
 /// Excuses a watch from a past revision after a pause or a hung disk. After etcd has synced the
 /// watchers that are behind, it sleeps for as long as the sync took. So a fault that froze a sync
 /// delays those watchers once more by its own length.
-fn resting_watchers(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let &Unmet { operation, from, until, allowed, .. } = unmet;
+fn resting_watchers(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let &Obligation { operation, from, until, allowed, .. } = obligation;
     if !matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0) {
         return None;
     }
@@ -138,30 +139,30 @@ fn resting_watchers(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 
 /// Excuses a request whose client lost its connection while the request was open, perhaps without
 /// noticing. Later requests on the same connection fail at the same instant, and are excused too.
-fn lost_connection(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, until, .. } = *unmet;
+fn lost_connection(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, until, .. } = *obligation;
     let ended = health
         .disconnection(operation)
-        .filter(|window| unmet.rule == Rule::Hangs && window.from <= until);
+        .filter(|window| obligation.rule == Rule::Hangs && window.from <= until);
     let oldest = health
         .history
         .sent_to(operation.member)
         .find(|other| other.completed == operation.completed);
-    let oldest = oldest.filter(|_| has_error(unmet, Meaning::Connection)).unwrap_or(operation);
+    let oldest = oldest.filter(|_| has_error(obligation, Meaning::Connection)).unwrap_or(operation);
     let dead = || [operation, oldest].iter().find_map(|it| health.dead_connection(it, until));
     ended.map(Window::waiver).or_else(dead)
 }
 
 /// Excuses a watch that joined a shared stream which had died since its last response.
-fn dead_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    health.dead_stream(unmet.operation)
+fn dead_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    health.dead_stream(obligation.operation)
 }
 
 /// Excuses a watch that was sent while its member was down. TCP doubles its wait between attempts
 /// to connect. So after the member has started, the next attempt may take as long as the downtime
 /// plus a second.
-fn slow_redial(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, from, until, allowed, .. } = *unmet;
+fn slow_redial(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, from, until, allowed, .. } = *obligation;
     let down = health.disconnection(operation).filter(|window| window.from <= from)?;
     let redial = down.until.since(down.from) + Duration::from_secs(1);
     (from == operation.invoked && until <= down.until.after(redial + allowed?))
@@ -170,9 +171,9 @@ fn slow_redial(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 
 /// Excuses a connection error before any client has reached the process. Clients back off before
 /// they dial again, and the process's flags may keep them out.
-fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, .. } = unmet;
-    let has_failed = unmet.allowed.is_none() && has_error(unmet, Meaning::Connection);
+fn unreached_process(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, .. } = obligation;
+    let has_failed = obligation.allowed.is_none() && has_error(obligation, Meaning::Connection);
     let process = health.history.process_of(operation).filter(|_| has_failed)?;
     let is_reached = health.history.sent_to(operation.member).any(|earlier| {
         earlier.reply().is_some()
@@ -183,8 +184,8 @@ fn unreached_process(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 }
 
 /// Excuses a timeout if the client gave up sooner than a healthy member has to answer.
-fn impatient_client(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, .. } = unmet;
+fn impatient_client(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, .. } = obligation;
     let bounds = &health.bounds;
     let patience = match operation.call {
         _ if !has_given_up(health.history, operation) => return None,
@@ -222,16 +223,18 @@ fn is_alive(history: &History, id: i64, operation: &Operation) -> bool {
 }
 
 /// Excuses a timeout if detsim's clients were short of processor time while they waited.
-fn busy_harness(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
+fn busy_harness(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let mut busy = health.history.harness_busy.iter();
-    let (since, _) = busy.find(|(from, until)| *from <= unmet.until && unmet.from <= *until)?;
-    has_given_up(health.history, unmet.operation).then_some(BusyHarness.since(*since))
+    let (since, _) =
+        busy.find(|(from, until)| *from <= obligation.until && obligation.from <= *until)?;
+    has_given_up(health.history, obligation.operation).then_some(BusyHarness.since(*since))
 }
 
 /// Excuses a watch that is late or has timed out, if its client reads the stream slowly.
-fn slow_stream(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let is_late = unmet.allowed.is_some() || has_given_up(health.history, unmet.operation);
-    slow_reader(health, unmet.operation).filter(|_| is_late)
+fn slow_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let is_late =
+        obligation.allowed.is_some() || has_given_up(health.history, obligation.operation);
+    slow_reader(health, obligation.operation).filter(|_| is_late)
 }
 
 /// `SlowReader`, if an operation is a watch whose stream is read at a limited rate.
@@ -241,11 +244,11 @@ pub(in crate::check) fn slow_reader(health: &Health<'_>, operation: &Operation) 
 }
 
 /// Excuses a watch if a watch on the same stream starts at a revision that no client had seen yet.
-fn future_revision(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let newest = health.acknowledged().by(unmet.from);
+fn future_revision(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let newest = health.acknowledged().by(obligation.from);
     let is_ahead =
-        stream_of(health.history, unmet.operation).any(|watch| newest < watch.start_revision);
-    is_ahead.then_some(FutureRevision.since(unmet.operation.invoked))
+        stream_of(health.history, obligation.operation).any(|watch| newest < watch.start_revision);
+    is_ahead.then_some(FutureRevision.since(obligation.operation.invoked))
 }
 
 /// Excuses a membership change if another one was requested within an election timeout of it. Raft
@@ -265,11 +268,11 @@ pub(in crate::check) fn competing_change(
 
 /// Excuses a membership change that was sent to a member that was not healthy. If its proposal is
 /// lost, the call hangs until its client gives up.
-fn lost_change(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, from, until, allowed, .. } = *unmet;
+fn lost_change(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, from, until, allowed, .. } = *obligation;
     let is_due = |period: &QuietPeriod| health.history.recovery_deadline(period) <= from;
     if !operation.call.is_membership_change()
-        || health.quiet_period(operation.member, from).is_some_and(is_due)
+        || health.recovery_period(operation.member, from).is_some_and(is_due)
     {
         return None;
     }
@@ -279,15 +282,15 @@ fn lost_change(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 /// Excuses a leadership transfer that failed, or that hangs because its target did not reliably
 /// follow the leader. Raft then aborts the transfer, but etcd keeps the call open until its client
 /// gives up. detcd must respond.
-fn aborted_transfer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Operation { call: Call::MoveLeader { target }, invoked, .. } = *unmet.operation else {
+fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Operation { call: Call::MoveLeader { target }, invoked, .. } = *obligation.operation else {
         return None;
     };
     let waiver = LeaderTransfer.since(invoked);
-    if unmet.allowed.is_none() {
+    if obligation.allowed.is_none() {
         return Some(waiver);
     }
-    health.history.process_of(unmet.operation)?.release?;
+    health.history.process_of(obligation.operation)?.release?;
     let member = health.internals?.raft.iter().rfind(|state| state.identity == target)?.member;
     let span = health.spans_from(member, invoked.before(CLOCK_RESOLUTION)).first()?;
     (span.term.is_err() || invoked < span.reliable_since).then_some(waiver)
@@ -295,20 +298,20 @@ fn aborted_transfer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 
 /// Excuses a proposal that timed out, if its member installed a snapshot within a raft round of it.
 /// The snapshot may contain the proposal's entry, which the member then never applies.
-fn overtaken_proposal(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Operation { ref call, member, invoked, completed, ref outcome, .. } = *unmet.operation;
+fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Operation { ref call, member, invoked, completed, ref outcome, .. } = *obligation.operation;
     let bounds = &health.bounds;
     outcome.as_ref().filter(|outcome| call.is_proposal() && is_timeout(outcome))?;
     let installed =
         health.loaded(member, (invoked, completed.min(invoked.after(bounds.round()))))?;
-    (lateness(unmet) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
+    (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
 
 /// Excuses a response that was late by no more than a slow `usual` link or disk takes to carry the
 /// run's data.
-fn slow_hardware(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, from, until, .. } = *unmet;
-    if unmet.rule != Rule::Hangs || health.bounds.carrying.is_zero() {
+fn slow_hardware(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, from, until, .. } = *obligation;
+    if obligation.rule != Rule::Hangs || health.bounds.carrying.is_zero() {
         return None;
     }
     // A backlog counts only the responses that have arrived, so it misses a large response that is
@@ -317,15 +320,18 @@ fn slow_hardware(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
         && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
     let backlog = health.backlogs().iter().find(|(began, ended)| *began <= until && from <= *ended);
     let since = backlog.map(|(began, _)| *began).or(may_be_arriving.then_some(from))?;
-    let sooner =
-        Unmet { until: until.before(health.bounds.carrying), fact: String::new(), ..*unmet };
+    let sooner = Obligation {
+        until: until.before(health.bounds.carrying),
+        fact: String::new(),
+        ..*obligation
+    };
     (lateness(&sooner).is_zero() || impairment(health, &sooner).is_some())
         .then_some(SlowHardware.since(since))
 }
 
 /// Excuses a write that was refused for lack of space, if the run's puts may have filled the quota.
-fn full_database(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, .. } = unmet;
+fn full_database(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, .. } = obligation;
     let is_full = error_of(operation) == Some(NO_SPACE)
         && health.space().may_be_full(health.history, operation);
     is_full.then_some(Quota.since(operation.invoked))
@@ -333,17 +339,18 @@ fn full_database(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 
 /// Excuses a connection error while the member had as many calls open as it allows. detsim's
 /// clients report a refused stream as a refused connection.
-fn stream_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let own = Scope::Member(unmet.operation.member);
+fn stream_limit(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let own = Scope::Member(obligation.operation.member);
     let mut full = health.full_streams().iter().filter(|window| window.scope == own);
-    let window = full.find(|window| window.from <= unmet.until && unmet.from <= window.until)?;
-    has_error(unmet, Meaning::Connection).then_some(StreamLimit.since(window.from))
+    let window =
+        full.find(|window| window.from <= obligation.until && obligation.from <= window.until)?;
+    has_error(obligation, Meaning::Connection).then_some(StreamLimit.since(window.from))
 }
 
 /// Excuses a late watch if the member has more watches than it syncs at once, for as long as etcd
 /// may take to pick this watch.
-fn watcher_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, from, until, .. } = *unmet;
+fn watcher_limit(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, from, until, .. } = *obligation;
     let watches =
         health.history.sent_to(operation.member).filter(|it| matches!(it.call, Call::Watch(_)));
     let open = watches.filter(|it| it.invoked <= until && from <= it.completed);
@@ -354,8 +361,8 @@ fn watcher_limit(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
 
 /// Excuses an election observer whose stream ended, if a compaction may have passed the revision at
 /// which the observer began.
-fn compacted_observer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> {
-    let Unmet { operation, .. } = unmet;
+fn compacted_observer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let Obligation { operation, .. } = obligation;
     let is_observer = matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }));
     if !is_observer || error_of(operation) != Some(STREAM_ENDED) {
         return None;
@@ -368,12 +375,13 @@ fn compacted_observer(health: &Health<'_>, unmet: &Unmet<'_>) -> Option<Waiver> 
 }
 
 /// By how much an obligation has exceeded the time that it is allowed.
-fn lateness(unmet: &Unmet<'_>) -> Duration {
-    unmet
-        .allowed
-        .map_or(Duration::ZERO, |allowed| unmet.until.since(unmet.from).saturating_sub(allowed))
+fn lateness(obligation: &Obligation<'_>) -> Duration {
+    obligation.allowed.map_or(Duration::ZERO, |allowed| {
+        obligation.until.since(obligation.from).saturating_sub(allowed)
+    })
 }
 
-fn has_error(unmet: &Unmet<'_>, kind: Meaning) -> bool {
-    error_of(unmet.operation).is_some_and(|text| meaning(&unmet.operation.call, text) == kind)
+fn has_error(obligation: &Obligation<'_>, kind: Meaning) -> bool {
+    error_of(obligation.operation)
+        .is_some_and(|text| meaning(&obligation.operation.call, text) == kind)
 }

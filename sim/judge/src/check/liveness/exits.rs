@@ -18,7 +18,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
         let (rule, how) =
-            match report.is_owed(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at))) {
+            match report.is_required(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at))) {
                 _ if exit.panicked => (Rule::Panic, "panicked"),
                 true if !exit.expected && exit.requested => {
                     (Rule::UnexpectedExit, "failed during a graceful stop,")

@@ -24,7 +24,7 @@ use crate::check::report::Evidence;
 use crate::check::{Health, Report};
 
 /// Something that a member had to deliver to a client, and did not deliver in time.
-pub(super) struct Unmet<'a> {
+pub(super) struct Obligation<'a> {
     /// The rule that is violated unless there is an excuse.
     pub rule: Rule,
     pub operation: &'a Operation,
@@ -43,7 +43,7 @@ pub(super) struct Unmet<'a> {
     pub fact: String,
 }
 
-impl Unmet<'_> {
+impl Obligation<'_> {
     pub fn describe(&self, history: &History) -> String {
         let member = describe::member(history, self.operation.member);
         format!("{} on {member} {}", self.operation, self.fact)
@@ -53,20 +53,22 @@ impl Unmet<'_> {
 /// Reports each obligation that has no excuse, at most once for each rule and operation. Counts the
 /// exemptions of the others.
 pub(super) fn check<'a>(
-    obligations: impl IntoIterator<Item = Unmet<'a>>,
+    obligations: impl IntoIterator<Item = Obligation<'a>>,
     health: &Health<'_>,
     report: &mut Report,
 ) {
     let mut reported = BTreeSet::new();
-    for unmet in obligations {
-        if report.is_owed(unmet.rule, excuse(health, &unmet))
-            && reported.insert((unmet.rule, unmet.operation.id))
+    for obligation in obligations {
+        if report.is_required(obligation.rule, excuse(health, &obligation))
+            && reported.insert((obligation.rule, obligation.operation.id))
         {
-            let text =
-                format!("{}, and no fault or load explains that", unmet.describe(health.history));
+            let text = format!(
+                "{}, and no fault or load explains that",
+                obligation.describe(health.history)
+            );
             report.find(
-                unmet.rule,
-                Evidence { at: unmet.until, ..Evidence::of(&[unmet.operation]) },
+                obligation.rule,
+                Evidence { at: obligation.until, ..Evidence::of(&[obligation.operation]) },
                 text,
             );
         }

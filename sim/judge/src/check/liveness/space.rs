@@ -28,7 +28,7 @@ pub(in crate::check) struct SpaceEstimate {
 
 impl SpaceEstimate {
     pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
-        let left = internals.and_then(|internals| made(history, internals));
+        let left = internals.and_then(|internals| reclaimed(history, internals));
         let left = left.map(|(since, revision)| {
             let replaced = replaced(history, revision);
             let is_gone = |put: &Operation, key: &Blob| {
@@ -146,7 +146,7 @@ fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
 
 /// When the space freed by the last physical compaction was reclaimed on every member, and the
 /// revision of that compaction.
-fn made(history: &History, internals: &Internals) -> Option<(Time, i64)> {
+fn reclaimed(history: &History, internals: &Internals) -> Option<(Time, i64)> {
     let compactions = answered(history).rev().filter_map(|operation| match operation.call {
         Call::Compact { revision, physical: true } => Some((operation.completed, revision)),
         _ => None,

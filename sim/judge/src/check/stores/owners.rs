@@ -56,7 +56,7 @@ impl<'a> Owners<'a> {
 
     /// Whether a refusal cannot be assigned to a cluster: the member was restored meanwhile, and
     /// errors carry no cluster id. A refused request has no effect on either cluster.
-    pub fn is_nobodys(&self, operation: &Operation) -> bool {
+    pub fn is_unassignable(&self, operation: &Operation) -> bool {
         let (first, last) = self.between(operation);
         let is_refused = matches!(operation.outcome, Some(Outcome::Fail(_)));
         is_refused && first != last && !self.by_entry.contains_key(&operation.id)
@@ -109,9 +109,10 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
         .extend(history.apps.iter().map(|app| history.calls_of(app).map(|it| it.member).collect()));
     // A server that has data ignores its `--initial-cluster`.
     let has_data = |process: &&ServerProcess| {
-        let lives = &history.facts().processes;
-        let changed = lives.data_changed(process.member).filter(|at| *at <= process.started).last();
-        lives.starts(process.member).any(|at| changed <= Some(at) && at < process.started)
+        let processes = &history.facts().processes;
+        let changed =
+            processes.data_changed(process.member).filter(|at| *at <= process.started).last();
+        processes.starts(process.member).any(|at| changed <= Some(at) && at < process.started)
     };
     for process in history.processes.iter().filter(|process| !has_data(process)) {
         let founders = process.flag("initial-cluster").unwrap_or_default();

@@ -53,7 +53,7 @@ impl<'a> View<'a> {
         let is_member = |member, at| owners.member(member, at) == number;
         let mut own = all.clone();
         for operation in &mut own.operations {
-            if owners.operation(operation) != number || owners.is_nobodys(operation) {
+            if owners.operation(operation) != number || owners.is_unassignable(operation) {
                 blank(operation);
             }
         }

@@ -29,9 +29,10 @@ impl Probe {
                 Some(checks.iter().find(|it| page.contains(it.2))?.0)
             }
         };
-        let is_heeded = |name| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
+        let is_respected =
+            |name| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
         Some(Probe {
-            heeded: checks.iter().filter(|it| is_heeded(it.1)).map(|it| it.0).collect(),
+            heeded: checks.iter().filter(|it| is_respected(it.1)).map(|it| it.0).collect(),
             blamed,
         })
     }

@@ -124,13 +124,13 @@ impl<'a> Progress<'a> {
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
         let marks = self.reached.get(&self.process(member, operation.completed));
         let marks = marks.map_or(&[][..], Vec::as_slice);
-        let told = marks[..marks.partition_point(|it| it.0 <= operation.invoked)]
+        let reported = marks[..marks.partition_point(|it| it.0 <= operation.invoked)]
             .last()
             .map_or(0, |it| it.1);
         let (all, started) = (&self.internals.applied, self.process(member, operation.completed).1);
         let earlier = all[..all.partition_point(|it| it.at < operation.invoked)].iter().rev();
         let applied = earlier.take(LOOK_BACK).find(|it| it.member == member && started < it.at);
-        applied.map_or(told, |it| it.index.max(told))
+        applied.map_or(reported, |it| it.index.max(reported))
     }
 }
 

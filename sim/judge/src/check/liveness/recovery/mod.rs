@@ -39,14 +39,14 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     service::check(health, &mut report);
-    if health.quiet_periods().is_empty() {
+    if health.recovery_periods().is_empty() {
         OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
         report.not_checked(
             "recovery: the run did not end with all faults healed and a quorum of intact members \
              running",
         );
     }
-    for period in health.quiet_periods() {
+    for period in health.recovery_periods() {
         let within = history.recovery_within(period.until);
         let recovery = Recovery { history, period, due: period.healed.after(within) };
         if recovery.due > period.until {
@@ -114,7 +114,7 @@ impl Recovery<'_> {
         let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
         for member in survivors() {
             let has_caught_up = applied_by(member, self.period.until) >= furthest.or(Some(1));
-            report.is_owed(
+            report.is_required(
                 Rule::Lagging,
                 (!has_caught_up).then_some(Exemption::Unhealed.since(self.period.healed)),
             );

@@ -15,7 +15,7 @@ use detsim_spec::model::Refusal;
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::excuses::{has_given_up, is_after_recovery};
-use crate::check::liveness::{self, Unmet, excuse, slow_reader};
+use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::Report;
 use crate::check::support::concurrency::requested;
 
@@ -27,10 +27,10 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
         history.own_operations().filter(|it| it.reply().is_some()).count(),
     );
     let failures = history.own_operations().filter_map(|operation| failure(health, operation));
-    let (hidden, failures): (Vec<_>, Vec<_>) = failures.partition(|unmet| {
-        history.apps.iter().any(|app| app.unread.is_some() && app.unread_since <= unmet.until)
-            && !is_after_recovery(health, unmet.operation)
-            && excuse(health, unmet).is_none()
+    let (hidden, failures): (Vec<_>, Vec<_>) = failures.partition(|obligation| {
+        history.apps.iter().any(|app| app.unread.is_some() && app.unread_since <= obligation.until)
+            && !is_after_recovery(health, obligation.operation)
+            && excuse(health, obligation).is_none()
     });
     if !hidden.is_empty() {
         let what =
@@ -42,7 +42,7 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
 
 /// The obligation that a member has missed by failing this operation. `None` if the error needs no
 /// cause.
-fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a>> {
+fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligation<'a>> {
     let Operation { ref call, invoked, completed, .. } = *operation;
     let text = error_of(operation)?;
     let has_given_up = has_given_up(health.history, operation);
@@ -61,7 +61,7 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Unmet<'a
     let from =
         if has_worked { invoked.max(completed.before(health.bounds.round())) } else { invoked };
     let fact = format!("failed with {text:?}");
-    Some(Unmet {
+    Some(Obligation {
         rule: Rule::NotServing,
         operation,
         needs,

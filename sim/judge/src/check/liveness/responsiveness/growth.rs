@@ -19,7 +19,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
-        if report.is_owed(Rule::CannotGrow, since.err().filter(|_| is_refused))
+        if report.is_required(Rule::CannotGrow, since.err().filter(|_| is_refused))
             && let (true, Ok(since)) = (is_refused, since)
         {
             let fact = format!(

@@ -20,7 +20,7 @@ use detsim_spec::requests::takes_space;
 
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
-use crate::check::liveness::{self, Unmet};
+use crate::check::liveness::{self, Obligation};
 use crate::check::report::Report;
 
 /// Checks that requests are answered in time.
@@ -46,7 +46,7 @@ pub(in crate::check) fn check(
         if until > from.after(allowed) {
             let fact = format!("has had no response for {} ms", until.since(from).as_millis());
             let grace = allowed - health.bounds.round();
-            late.push(Unmet {
+            late.push(Obligation {
                 rule: Rule::Hangs,
                 operation,
                 needs: Needs::Leader,

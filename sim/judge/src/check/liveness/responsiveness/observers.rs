@@ -8,7 +8,7 @@ use detsim_record::{
 };
 
 use crate::check::health::{Health, Needs};
-use crate::check::liveness::{self, Unmet};
+use crate::check::liveness::{self, Obligation};
 use crate::check::report::Report;
 use crate::check::support::concurrency::requested;
 
@@ -58,7 +58,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 "has not been notified of {by}, although the same member has acknowledged that \
                  proclamation"
             );
-            let unmet = Unmet {
+            let obligation = Obligation {
                 rule: Rule::Unobserved,
                 operation,
                 needs: Needs::Member,
@@ -68,7 +68,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 grace: allowed,
                 fact,
             };
-            liveness::check([unmet], health, report);
+            liveness::check([obligation], health, report);
         }
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn check(
         let aborted = health.during(requested, ended).find(intervenes).map(Window::waiver);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader.since(requested)));
         let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
-        if report.is_owed(Rule::NoSuccessor, exemption) && !has_successor {
+        if report.is_required(Rule::NoSuccessor, exemption) && !has_successor {
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
                  transferring leadership, although all voters followed it",

@@ -102,7 +102,7 @@ struct Authorization<'a> {
     doubtful_since: Time,
     /// Each shared login with its user, in the order of their completion.
     logins: Vec<(&'a Operation, &'a str)>,
-    expulsions: Vec<LoginRevocation<'a>>,
+    revocations: Vec<LoginRevocation<'a>>,
     /// For each member, pairs of times `(a, b)`: from `a` on, the member has applied everything
     /// that was acknowledged before `b`.
     known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
@@ -122,7 +122,7 @@ impl<'a> Authorization<'a> {
             doubt: None,
             doubtful_since: Time::NEVER,
             logins: Vec::new(),
-            expulsions: Vec::new(),
+            revocations: Vec::new(),
             known: BTreeMap::new(),
             created: BTreeMap::new(),
         };
@@ -176,7 +176,7 @@ impl<'a> Authorization<'a> {
             (
                 Some(Outcome::Ok(_)),
                 AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user },
-            ) => self.expulsions.push(LoginRevocation { user, invoked, completed }),
+            ) => self.revocations.push(LoginRevocation { user, invoked, completed }),
             (None | Some(Outcome::Unknown(_)), _) => {
                 self.doubtful_since = self.doubtful_since.min(invoked);
             }
@@ -271,7 +271,7 @@ impl<'a> Authorization<'a> {
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
-        if report.is_owed(Rule::Outdated, exemption) && !is_certain {
+        if report.is_required(Rule::Outdated, exemption) && !is_certain {
             let what = "was refused because the revision of the auth store is old, although no user or \
                  role had changed";
             case.find(Rule::Outdated, what, None, report);
@@ -282,7 +282,7 @@ impl<'a> Authorization<'a> {
     fn judge_login(&self, case: Case<'_>, needs: &[Need<'_>], report: &mut Report) {
         let mut states = self.phases_in(case.from, case.ended).iter().flat_map(|it| &it.states);
         let is_open = |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
-        if is_dated(&case.operation.call) && !states.any(is_open) {
+        if needs_valid_login(&case.operation.call) && !states.any(is_open) {
             report.count(&[Rule::LoggedOut], 1);
             if self.is_logged_out(case.operation, case.ended) {
                 let what = "was served with a token from before the user was deleted or got a new \
@@ -305,7 +305,7 @@ impl<'a> Authorization<'a> {
             || self.phases_in(case.from, case.ended).iter().flat_map(|phase| &phase.states);
         let is_certain = states().any(|state| !state.is_doubtful && holds(&state.users));
         let exemption = self.doubt.filter(|_| !is_certain && states().any(|it| holds(&it.users)));
-        let is_wrong = report.is_owed(rule, exemption) && !is_certain;
+        let is_wrong = report.is_required(rule, exemption) && !is_certain;
         if is_wrong {
             let (change, why) = self.explain(case, holds);
             case.find(rule, &format!("{what}{why}"), change, report);
@@ -345,7 +345,7 @@ impl<'a> Authorization<'a> {
         let fitting: Vec<&AuthState> = states.filter(fits).collect();
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
-        if report.is_owed(Rule::Denied, exemption) && !is_certain {
+        if report.is_required(Rule::Denied, exemption) && !is_certain {
             let text = format!("{operation}: it was canceled despite having permission");
             report.find(Rule::Denied, Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
         }
@@ -397,10 +397,10 @@ impl<'a> Authorization<'a> {
     /// Whether every login that the operation may have used was invalid before its invocation.
     fn is_logged_out(&self, operation: &Operation, ended: Time) -> bool {
         let is_revoked = |(login, user): &(&Operation, &str)| {
-            self.expulsions.iter().any(|expulsion| {
-                expulsion.user == *user
-                    && login.completed <= expulsion.invoked
-                    && expulsion.completed <= operation.invoked
+            self.revocations.iter().any(|revocation| {
+                revocation.user == *user
+                    && login.completed <= revocation.invoked
+                    && revocation.completed <= operation.invoked
             })
         };
         match (self.own_login(operation), self.logins_before(operation).checked_sub(1)) {
@@ -429,7 +429,7 @@ fn is_up_to_date(call: &Call) -> bool {
 }
 
 /// Whether every member, even a lagging one, must refuse this call from an invalidated login.
-fn is_dated(call: &Call) -> bool {
+fn needs_valid_login(call: &Call) -> bool {
     matches!(call, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::Range(_))
         && !call.is_serializable_read()
 }

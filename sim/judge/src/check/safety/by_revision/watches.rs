@@ -58,11 +58,11 @@ pub(super) fn check(
         return None;
     }
     report.count(&[Rule::Undelivered], 1);
-    let owed =
+    let pending =
         state.first_undelivered(server.floor(&Operation { invoked: since, ..call.clone() }))?;
     Some((
         until,
-        (Rule::Undelivered, format!("the watch never received {owed}"), owed.kv.mod_revision),
+        (Rule::Undelivered, format!("the watch never received {pending}"), pending.kv.mod_revision),
     ))
 }
 

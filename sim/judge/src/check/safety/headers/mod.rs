@@ -28,11 +28,11 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
     for member in history.members.indices() {
         let of_member = answered.iter().copied().filter(|(op, _)| op.member == member);
-        let lives = lives(history, of_member.collect());
-        for life in &lives {
-            never_back(history, life, &mut report);
+        let by_process = by_process(history, of_member.collect());
+        for replies in &by_process {
+            check_monotonic(history, replies, &mut report);
         }
-        let headers = lives.iter().map(Vec::len).sum();
+        let headers = by_process.iter().map(Vec::len).sum();
         report.checked(
             &[
                 Rule::HeaderIdentity,
@@ -77,33 +77,33 @@ fn answered(operation: &Operation) -> Option<Answered<'_>> {
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
-fn lives<'a>(history: &History, answered: Vec<Answered<'a>>) -> Vec<Vec<Answered<'a>>> {
+fn by_process<'a>(history: &History, answered: Vec<Answered<'a>>) -> Vec<Vec<Answered<'a>>> {
     let processes = &history.facts().processes;
-    let mut lives = BTreeMap::<_, Vec<_>>::new();
+    let mut by_process = BTreeMap::<_, Vec<_>>::new();
     for (operation, header) in answered {
         if let Some(began) = processes.serving(operation) {
-            lives.entry(began).or_default().push((operation, header));
+            by_process.entry(began).or_default().push((operation, header));
         }
     }
-    lives.into_values().collect()
+    by_process.into_values().collect()
 }
 
 /// Checks that a member's ids are unique and stay the same as long as it keeps its data.
 fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report) {
     let processes = &history.facts().processes;
-    let pasts: Vec<Vec<Time>> =
+    let data_changes: Vec<Vec<Time>> =
         history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
     let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
     let mut owners: BTreeMap<(u64, u64), (MemberIndex, &Operation)> = BTreeMap::new();
     for &(operation, header) in answered {
         let member = operation.member;
-        let Some(moments) = pasts.at(member) else { continue };
-        let past = |at: Time| moments.partition_point(|&moment| moment <= at);
-        if past(operation.invoked) != past(operation.completed) {
+        let Some(moments) = data_changes.at(member) else { continue };
+        let changes_by = |at: Time| moments.partition_point(|&moment| moment <= at);
+        if changes_by(operation.invoked) != changes_by(operation.completed) {
             continue;
         }
         let (first, before) =
-            *reported.entry((member, past(operation.invoked))).or_insert((operation, header));
+            *reported.entry((member, changes_by(operation.invoked))).or_insert((operation, header));
         let identity = (header.cluster_id, header.member_id);
         if (before.cluster_id, before.member_id) != identity {
             let text = format!(
@@ -136,8 +136,8 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
 
 /// Checks that a reply's revision and term are at least those of every reply received before its
 /// request was invoked.
-fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
-    let own = life.iter().filter(|(operation, _)| has_member_revision(&operation.call));
+fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Report) {
+    let own = replies.iter().filter(|(operation, _)| has_member_revision(&operation.call));
     let mut check = |rule, field: &str, value: fn(&Header) -> i64| {
         let shown = own.clone().map(|(operation, header)| (value(header), *operation));
         let highest = HighestRevisions::of(shown.clone().collect());

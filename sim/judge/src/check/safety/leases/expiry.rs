@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
-use super::life::{LeaseObservation, Life};
+use super::lifetime::{Lifetime, Sighting};
 use crate::check::health::{Health, Needs};
-use crate::check::liveness::{self, Unmet};
+use crate::check::liveness::{self, Obligation};
 use crate::check::report::Report;
 
 /// The last list of leases that the runner got while it waited for expiries at the end of the run:
@@ -24,49 +24,52 @@ fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
 /// Checks each response that shows a lease alive, and the list of leases at the end of the run.
 pub(super) fn check(
     history: &History,
-    lives: &[Life<'_>],
+    lifetimes: &[Lifetime<'_>],
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    for life in lives {
-        life.signs.iter().for_each(|sign| check_sign(life, sign, health, report));
+    for lifetime in lifetimes {
+        lifetime
+            .sightings
+            .iter()
+            .for_each(|sighting| check_sighting(lifetime, sighting, health, report));
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
-    let sign = LeaseObservation { operation, what: "still lists the lease" };
-    for life in lives.iter().filter(|life| {
-        life.until == Time::NEVER
-            && life.renewals[0].completed <= from
-            && life.ends.iter().all(|end| !end.is_definite)
+    let sighting = Sighting { operation, what: "still lists the lease" };
+    for lifetime in lifetimes.iter().filter(|lifetime| {
+        lifetime.until == Time::NEVER
+            && lifetime.renewals[0].completed <= from
+            && lifetime.ends.iter().all(|end| !end.is_definite)
     }) {
-        match listed.contains(&life.id) {
-            true => check_sign(life, &sign, health, report),
+        match listed.contains(&lifetime.id) {
+            true => check_sighting(lifetime, &sighting, health, report),
             false => report.count(&[Rule::ExpiredLate], 1),
         }
     }
 }
 
 /// Checks that a lease could still exist when a response showed it alive.
-fn check_sign(
-    life: &Life<'_>,
-    sign: &LeaseObservation<'_>,
+fn check_sighting(
+    lifetime: &Lifetime<'_>,
+    sighting: &Sighting<'_>,
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    let LeaseObservation { operation, what, .. } = *sign;
-    let from = life.last_renewal_before(operation, health);
-    let lasts = health.bounds.lease_life(life.ttl);
+    let Sighting { operation, what, .. } = *sighting;
+    let from = lifetime.last_renewal_before(operation, health);
+    let lasts = health.bounds.lease_life(lifetime.ttl);
     if operation.invoked <= from.after(lasts) {
         return report.count(&[Rule::ExpiredLate], 1);
     }
     let fact = format!(
         "{what}, although it was sent {} ms after the last renewal of lease {}, whose TTL is {} s",
         operation.invoked.since(from).as_millis(),
-        life.id,
-        life.ttl.as_secs()
+        lifetime.id,
+        lifetime.ttl.as_secs()
     );
     // A new leader renews all leases, so after a recovery the lease may live for its whole time
     // again.
-    let unmet = Unmet {
+    let obligation = Obligation {
         rule: Rule::ExpiredLate,
         operation,
         needs: Needs::Quorum,
@@ -76,13 +79,13 @@ fn check_sign(
         grace: lasts,
         fact,
     };
-    liveness::check([unmet], health, report);
+    liveness::check([obligation], health, report);
 }
 
 /// The longest remaining TTL that a healthy leader can report for a lease. `None` if it is not
 /// known when the TTL last began.
 pub(super) fn longest_remaining(
-    life: &Life<'_>,
+    lifetime: &Lifetime<'_>,
     answer: &Operation,
     health: &Health<'_>,
 ) -> Option<Duration> {
@@ -93,9 +96,9 @@ pub(super) fn longest_remaining(
         ..*answer
     };
     let renewed =
-        Some(life.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
+        Some(lifetime.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
     let excuse = health.excuse(answer.member, Needs::Quorum, (renewed, answer.completed));
     excuse
         .is_none()
-        .then(|| renewed.after(health.bounds.lease_life(life.ttl)).since(answer.invoked))
+        .then(|| renewed.after(health.bounds.lease_life(lifetime.ttl)).since(answer.invoked))
 }

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Body, History, Operation};
 
-use super::life::{End, Life};
+use super::lifetime::{End, Lifetime};
 use crate::check::support::sorted;
 
 /// Adds to each lease the first list that shows that it has ended.
-pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
-    let mut coming = Vec::from_iter(lives);
-    coming.sort_by_key(|life| Reverse(life.renewals[0].invoked));
+pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
+    let mut coming = Vec::from_iter(lifetimes);
+    coming.sort_by_key(|lifetime| Reverse(lifetime.renewals[0].invoked));
     // To save time, a lease that was in the last list is examined again only when a list lacks it.
-    let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Life<'a>>>::new());
+    let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Lifetime<'a>>>::new());
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
@@ -25,21 +25,22 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
         }));
         let ids = sorted(ids);
         unlisted.extend(dropped(&last, &ids).iter().filter_map(|id| listed.remove(id)).flatten());
-        for life in std::mem::take(&mut unlisted).into_iter().filter(|it| list.invoked <= it.until)
+        for lifetime in
+            std::mem::take(&mut unlisted).into_iter().filter(|it| list.invoked <= it.until)
         {
-            let grant = life.renewals[0];
-            if ids.binary_search(&life.id).is_ok() {
-                listed.entry(life.id).or_default().push(life);
+            let grant = lifetime.renewals[0];
+            if ids.binary_search(&lifetime.id).is_ok() {
+                listed.entry(lifetime.id).or_default().push(lifetime);
             } else if (grant.id == agreed.id || grant.precedes(agreed))
-                && list.completed <= life.until
+                && list.completed <= lifetime.until
             {
-                life.ends.push(End {
+                lifetime.ends.push(End {
                     operation: list,
                     what: "does not list the lease",
                     is_definite: false,
                 });
             } else {
-                unlisted.push(life);
+                unlisted.push(lifetime);
             }
         }
         last = ids;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Rule, Time};
 
 use super::clocks::Clocks;
-use super::life::Life;
+use super::lifetime::Lifetime;
 use super::terms::Terms;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
@@ -22,17 +22,18 @@ pub(super) struct Logged<'a> {
 }
 
 impl Logged<'_> {
-    pub fn check(&self, lives: &[Life<'_>], report: &mut Report) {
-        let by_grant: BTreeMap<OpId, _> = lives.iter().map(|it| (it.renewals[0].id, it)).collect();
-        let mut live: BTreeMap<i64, &Life<'_>> = BTreeMap::new();
+    pub fn check(&self, lifetimes: &[Lifetime<'_>], report: &mut Report) {
+        let by_grant: BTreeMap<OpId, _> =
+            lifetimes.iter().map(|it| (it.renewals[0].id, it)).collect();
+        let mut live: BTreeMap<i64, &Lifetime<'_>> = BTreeMap::new();
         for entry in &self.log.internals.committed {
             match &entry.command {
                 Command::LeaseCheckpoints(all) => {
                     for (id, left_s) in all.iter().filter(|it| it.1 > 0) {
-                        let Some(life) = live.get(id) else { continue };
+                        let Some(lifetime) = live.get(id) else { continue };
                         let left = Duration::from_secs(left_s.unsigned_abs());
-                        self.checkpoint(life, entry, left, report);
-                        self.is_heeded(life, entry, left, report);
+                        self.checkpoint(lifetime, entry, left, report);
+                        self.is_respected(lifetime, entry, left, report);
                     }
                 }
                 _ if !self.log.effect(entry.index).has_succeeded => {}
@@ -41,7 +42,9 @@ impl Logged<'_> {
                 }
                 Command::Client(Call::LeaseRevoke { id }) => drop(live.remove(id)),
                 Command::LeaseExpired { id } => {
-                    live.remove(id).into_iter().for_each(|life| self.expiry(life, entry, report));
+                    live.remove(id)
+                        .into_iter()
+                        .for_each(|lifetime| self.expiry(lifetime, entry, report));
                 }
                 _ => {}
             }
@@ -50,26 +53,26 @@ impl Logged<'_> {
 
     /// The last grant or renewal that was acknowledged by the time `by`, and whose TTL reaches
     /// beyond `end`.
-    fn promise<'a>(&self, life: &Life<'a>, by: Time, end: Time) -> Option<&'a Operation> {
-        life.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
+    fn promise<'a>(&self, lifetime: &Lifetime<'a>, by: Time, end: Time) -> Option<&'a Operation> {
+        lifetime.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
             let since = self.terms.counts_from(renewal);
-            end < since.after(self.clocks.at_least(life.ttl, since, end))
+            end < since.after(self.clocks.at_least(lifetime.ttl, since, end))
         })
     }
 
-    fn expiry(&self, life: &Life<'_>, entry: &Committed, report: &mut Report) {
+    fn expiry(&self, lifetime: &Lifetime<'_>, entry: &Committed, report: &mut Report) {
         report.count(&[Rule::ExpiredEarly], 1);
         // A renewal that is acknowledged after the expiry was logged has also promised the full
         // TTL.
-        let Some(last) = self.promise(life, Time::NEVER, entry.at) else { return };
+        let Some(last) = self.promise(lifetime, Time::NEVER, entry.at) else { return };
         // If a client has seen this expiry, it has been reported already.
-        if !life.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
+        if !lifetime.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
                 "log entry {} revokes lease {} as expired, although {last} promised the lease a \
                  TTL of {} s that had not run out by then",
                 entry.index,
-                life.id,
-                life.ttl.as_secs()
+                lifetime.id,
+                lifetime.ttl.as_secs()
             );
             report.find(
                 Rule::ExpiredEarly,
@@ -88,11 +91,18 @@ impl Logged<'_> {
         faults.filter(|from| *from > Time::ZERO).fold(entry.at, Time::min).before(timeout)
     }
 
-    fn checkpoint(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
+    fn checkpoint(
+        &self,
+        lifetime: &Lifetime<'_>,
+        entry: &Committed,
+        left: Duration,
+        report: &mut Report,
+    ) {
         report.count(&[Rule::TtlTooShort, Rule::WrongTtl], 1);
-        let (rule, last) = match self.promise(life, self.proposed(entry), entry.at.after(left)) {
+        let (rule, last) = match self.promise(lifetime, self.proposed(entry), entry.at.after(left))
+        {
             Some(last) => (Rule::TtlTooShort, last),
-            None if left > life.ttl => (Rule::WrongTtl, life.renewals[0]),
+            None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.renewals[0]),
             None => return,
         };
         let text = format!(
@@ -100,26 +110,33 @@ impl Logged<'_> {
              gave the lease {} s",
             entry.index,
             left.as_secs(),
-            life.id,
+            lifetime.id,
             entry.at.since(last.invoked).as_millis(),
-            life.ttl.as_secs()
+            lifetime.ttl.as_secs()
         );
         report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
     }
 
     /// Checks that no leader reports more time for a lease than its checkpoint saved, until the
     /// next renewal.
-    fn is_heeded(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
+    fn is_respected(
+        &self,
+        lifetime: &Lifetime<'_>,
+        entry: &Committed,
+        left: Duration,
+        report: &mut Report,
+    ) {
         // Before 3.6, members keep checkpoints only in memory by default.
         if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|it| it < 6)) {
             return;
         }
         let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));
-        let sure = life.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
+        let sure =
+            lifetime.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
         let renewed =
-            sure.chain(life.doubtful.iter().map(|it| it.invoked)).min().unwrap_or(Time::NEVER);
+            sure.chain(lifetime.doubtful.iter().map(|it| it.invoked)).min().unwrap_or(Time::NEVER);
         let most = left + bounds.lease_extension() + bounds.lease_removal();
-        for answer in life.signs.iter().map(|it| it.operation) {
+        for answer in lifetime.sightings.iter().map(|it| it.operation) {
             if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.body()
                 && entry.index <= self.log.committed(answer.invoked)
                 && answer.completed < renewed

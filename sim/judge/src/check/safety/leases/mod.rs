@@ -11,7 +11,7 @@
 
 mod clocks;
 mod expiry;
-mod life;
+mod lifetime;
 mod lists;
 mod logged;
 mod terms;
@@ -29,7 +29,7 @@ use detsim_spec::outcomes::{Completion, completion, is_one_cluster};
 use detsim_spec::requests::puts;
 
 use self::clocks::Clocks;
-use self::life::{End, Life};
+use self::lifetime::{End, Lifetime};
 use self::terms::Terms;
 use crate::check::Checker;
 use crate::check::health::{Health, Needs};
@@ -55,29 +55,30 @@ pub(in crate::check) fn check(
         return report.finish();
     }
     chosen_ids(history, health, &mut report);
-    let mut lives = life::lives(history);
-    if lives.is_empty() {
+    let mut lifetimes = lifetime::lifetimes(history);
+    if lifetimes.is_empty() {
         return report.finish();
     }
-    lists::add_ends(history, &mut lives);
+    lists::add_ends(history, &mut lifetimes);
     if log.is_none() {
-        add_vanished_keys(history, &mut lives);
+        add_vanished_keys(history, &mut lifetimes);
     }
     let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
     let attachments = attachments(history);
     let (mut renewals, mut ends) = (0, 0);
-    for life in &lives {
-        renewals += life.renewals.len();
-        ends += life.ends.len();
-        early(life, (&clocks, &terms, health), &mut report);
-        resurrected(life, &terms, health, &mut report);
-        check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
+    for lifetime in &lifetimes {
+        renewals += lifetime.renewals.len();
+        ends += lifetime.ends.len();
+        early(lifetime, (&clocks, &terms, health), &mut report);
+        resurrected(lifetime, &terms, health, &mut report);
+        check_replies(lifetime, (&clocks, &terms, health), &attachments, &mut report);
     }
     if let Some(log) = log {
-        logged::Logged { log, clocks: &clocks, terms: &terms, health }.check(&lives, &mut report);
+        logged::Logged { log, clocks: &clocks, terms: &terms, health }
+            .check(&lifetimes, &mut report);
     }
-    expiry::check(history, &lives, health, &mut report);
-    report.note(lives.len(), "leases");
+    expiry::check(history, &lifetimes, health, &mut report);
+    report.note(lifetimes.len(), "leases");
     report.note(renewals, "acknowledged grants and renewals checked for early expiry");
     report.note(ends, "answers that a lease is gone");
     report
@@ -88,20 +89,20 @@ pub(in crate::check) fn check(
 
 /// Adds an end to each lease for the first read that lacks one of its keys, if no request has
 /// deleted that key. This is needed only without a log, which would show the expiry itself.
-fn add_vanished_keys<'a>(history: &'a History, lives: &mut [Life<'a>]) {
+fn add_vanished_keys<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
     let writes = Writes::of(history, |put| put.lease != 0);
     let mut ended = BTreeSet::new();
     for read in &history.operations {
         for (write, put) in
             writes.missed_by(read).into_iter().filter(|(write, _)| ended.insert(write.id))
         {
-            let is_own = |life: &&mut Life<'a>| {
-                life.id == put.lease
-                    && life.renewals[0].precedes(write)
-                    && read.completed <= life.until
+            let is_own = |lifetime: &&mut Lifetime<'a>| {
+                lifetime.id == put.lease
+                    && lifetime.renewals[0].precedes(write)
+                    && read.completed <= lifetime.until
             };
-            if let Some(life) = lives.iter_mut().find(is_own) {
-                life.ends.push(End {
+            if let Some(lifetime) = lifetimes.iter_mut().find(is_own) {
+                lifetime.ends.push(End {
                     operation: read,
                     what: "lacks a key of the lease",
                     is_definite: false,
@@ -126,7 +127,7 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
         let skew =
             skews.find(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
         let exemption = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
-        if report.is_owed(Rule::IdTaken, exemption) {
+        if report.is_required(Rule::IdTaken, exemption) {
             let fact = "failed because the member chose a lease ID that is already in use";
             return report.blame(Rule::IdTaken, grant, fact.to_owned());
         }
@@ -135,28 +136,28 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
 
 /// Checks that the lease does not expire early, and that a new or restarted leader knows it.
 fn early(
-    life: &Life<'_>,
+    lifetime: &Lifetime<'_>,
     (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
     report: &mut Report,
 ) {
-    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(life.renewals[0], answer);
-    let answers = life.signs.iter().map(|it| it.operation);
-    let answers = answers.chain(life.ends.iter().map(|it| it.operation));
+    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(lifetime.renewals[0], answer);
+    let answers = lifetime.sightings.iter().map(|it| it.operation);
+    let answers = answers.chain(lifetime.ends.iter().map(|it| it.operation));
     report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
-    for end in &life.ends {
+    for end in &lifetime.ends {
         let operation = end.operation;
-        if life
-            .revokes
-            .iter()
-            .any(|it| !operation.precedes(it) && !terms.was_applied_before(it, life.renewals[0]))
-        {
+        if lifetime.revokes.iter().any(|it| {
+            !operation.precedes(it) && !terms.was_applied_before(it, lifetime.renewals[0])
+        }) {
             continue;
         }
-        let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
+        let before =
+            lifetime.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
         let newest = before.clone().max_by_key(|op| op.invoked);
         let known = || before.clone().filter(|op| terms.is_known(op, operation));
         let outlasts = |since: Time| {
-            operation.completed < since.after(clocks.at_least(life.ttl, since, operation.completed))
+            operation.completed
+                < since.after(clocks.at_least(lifetime.ttl, since, operation.completed))
         };
         let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
         let broken = broken.max_by_key(|op| op.invoked);
@@ -175,18 +176,18 @@ fn early(
             report.not_checked(format!(
                 "the last TTL of lease {}: the lease expired early, which etcd allows when a \
                  deposed leader acknowledged the renewal (`deposed-renewal`)",
-                life.id
+                lifetime.id
             ));
         }
-        if report.is_owed(Rule::ExpiredEarly, exemption)
+        if report.is_required(Rule::ExpiredEarly, exemption)
             && let Some(last) = broken
         {
             let text = format!(
                 "lease {} was gone {} ms after {last} was invoked, which gave it a TTL of {} s: \
                  {operation} {}",
-                life.id,
+                lifetime.id,
                 operation.completed.since(last.invoked).as_millis(),
-                life.ttl.as_secs(),
+                lifetime.ttl.as_secs(),
                 end.what
             );
             // A leader that knows an expired lease still reports its granted TTL. So a granted TTL
@@ -227,39 +228,41 @@ fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> 
 }
 
 /// Checks that a lease that has ended does not come back.
-fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
+fn resurrected(lifetime: &Lifetime<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
     let knows_all = |end: &&End<'_>| {
-        let mut before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
+        let mut before =
+            lifetime.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
         before.all(|op| terms.is_known(op, end.operation))
     };
-    let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
+    let definite = lifetime.ends.iter().filter(|end| end.is_definite).filter(knows_all);
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&[Rule::Resurrected], 1);
-    for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
-        if !report.is_owed(Rule::Resurrected, unaware(sign.operation, end.operation, health))
-            || may_overtake(sign.operation, end.operation, health)
+    for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation)) {
+        if !report
+            .is_required(Rule::Resurrected, unaware(sighting.operation, end.operation, health))
+            || may_overtake(sighting.operation, end.operation, health)
         {
             continue;
         }
         let text = format!(
             "lease {} came back after it had ended: {} {}, but later {} {}",
-            life.id, end.operation, end.what, sign.operation, sign.what
+            lifetime.id, end.operation, end.what, sighting.operation, sighting.what
         );
-        report.find(Rule::Resurrected, Evidence::of(&[end.operation, sign.operation]), text);
+        report.find(Rule::Resurrected, Evidence::of(&[end.operation, sighting.operation]), text);
     }
 }
 
 /// Checks the TTLs and keys that replies report for the lease.
 fn check_replies(
-    life: &Life<'_>,
+    lifetime: &Lifetime<'_>,
     known @ (_, _, health): (&Clocks, &Terms, &Health<'_>),
     attachments: &BTreeSet<(i64, &Blob)>,
     report: &mut Report,
 ) {
-    for sign in &life.signs {
-        let operation = sign.operation;
+    for sighting in &lifetime.sightings {
+        let operation = sighting.operation;
         let Some(reply) = operation.reply() else { continue };
-        let granted = life.ttl.as_secs() as i64;
+        let granted = lifetime.ttl.as_secs() as i64;
         let (Body::LeaseKeepAlive { ttl_s: reported, .. }
         | Body::LeaseTimeToLive { granted_ttl_s: reported, .. }) = reply.body
         else {
@@ -268,9 +271,10 @@ fn check_replies(
         let is_right = may_have_ttl(health.history, granted, reported);
         // The answer may be about an earlier lease of this id.
         if !is_right
-            && life.earlier_ttls_s.contains(&reported)
-            && (may_overtake(operation, life.renewals[0], health)
-                || !report.is_owed(Rule::WrongTtl, unaware(operation, life.renewals[0], health)))
+            && lifetime.earlier_ttls_s.contains(&reported)
+            && (may_overtake(operation, lifetime.renewals[0], health)
+                || !report
+                    .is_required(Rule::WrongTtl, unaware(operation, lifetime.renewals[0], health)))
         {
             continue;
         }
@@ -282,14 +286,14 @@ fn check_replies(
                     "reports that the lease was granted for {reported} s instead of {granted} s"
                 ),
             )),
-            Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
+            Body::LeaseTimeToLive { ttl_s, .. } => remaining(lifetime, known, operation, *ttl_s),
             _ => None,
         };
         if let Some((rule, fact)) = wrong {
             report.blame(rule, operation, fact);
         }
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
-            for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
+            for key in keys.iter().filter(|key| !attachments.contains(&(lifetime.id, *key))) {
                 let fact = format!("lists the key {key:?}, which was never attached to the lease");
                 report.blame(Rule::ForeignKey, operation, fact);
             }
@@ -300,14 +304,14 @@ fn check_replies(
 /// Checks the remaining TTL, which is rounded down to whole seconds. A leader change resets a lease
 /// to its full TTL plus an election timeout, so it never shortens the lease.
 fn remaining(
-    life: &Life<'_>,
+    lifetime: &Lifetime<'_>,
     (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
     operation: &Operation,
     ttl_s: i64,
 ) -> Option<(Rule, String)> {
-    let most = life.ttl + health.bounds.lease_extension();
+    let most = lifetime.ttl + health.bounds.lease_extension();
     // A lease with no time left is reported by the rule `expired-late` instead.
-    let left = expiry::longest_remaining(life, operation, health).filter(|it| !it.is_zero());
+    let left = expiry::longest_remaining(lifetime, operation, health).filter(|it| !it.is_zero());
     let most = left.map_or(most, |it| it.min(most));
     if ttl_s > most.as_secs() as i64 {
         return Some((
@@ -315,15 +319,15 @@ fn remaining(
             format!(
                 "reports a remaining TTL of {ttl_s} s, which is too long for a lease with a TTL \
                  of {} s",
-                life.ttl.as_secs()
+                lifetime.ttl.as_secs()
             ),
         ));
     }
-    let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
+    let before = lifetime.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
     let last =
         before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| terms.counts_from(op))?;
     let since = terms.counts_from(last);
-    let ttl = clocks.at_least(life.ttl, since, operation.completed);
+    let ttl = clocks.at_least(lifetime.ttl, since, operation.completed);
     let least = since.after(ttl).since(operation.completed);
     (ttl_s < least.as_secs() as i64).then(|| {
         let text = format!(

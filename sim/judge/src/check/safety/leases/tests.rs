@@ -39,7 +39,7 @@ fn renew(script: &mut Script, at: u64, ttl_s: i64) -> OpId {
     script.ok(at, at + MS, Call::LeaseKeepAlive { id: 7 }, 1, body)
 }
 
-fn look(script: &mut Script, at: u64, ttl_s: i64) -> OpId {
+fn time_to_live(script: &mut Script, at: u64, ttl_s: i64) -> OpId {
     let granted_ttl_s = if ttl_s < 0 { 0 } else { 5 };
     let body = Body::LeaseTimeToLive { id: 7, ttl_s, granted_ttl_s, keys: Vec::new() };
     script.ok(at, at + MS, Call::LeaseTimeToLive { id: 7, keys: false }, 1, body)
@@ -75,7 +75,7 @@ fn a_lease_that_is_renewed_and_expires_on_time_passes() {
     let mut script = granted();
     attach(&mut script, S, "a", 2);
     renew(&mut script, 3 * S, 5);
-    look(&mut script, 4 * S, 3);
+    time_to_live(&mut script, 4 * S, 3);
     read(&mut script, 7 * S, &[of_lease("a", 2)], 2);
     renew(&mut script, 9 * S, 0);
     read(&mut script, 10 * S, &[], 3);
@@ -86,7 +86,7 @@ fn a_lease_that_is_renewed_and_expires_on_time_passes() {
 fn a_lease_must_not_expire_early() {
     let mut script = granted();
     renew(&mut script, 3 * S, 5);
-    let gone = look(&mut script, 7 * S, -1);
+    let gone = time_to_live(&mut script, 7 * S, -1);
     assert_eq!(rules(&script), ["expired-early"]);
     script.history.operations[gone.0 as usize].completed = Time(8_000 * 1_000_000);
     assert_eq!(rules(&script), NOTHING);
@@ -117,7 +117,7 @@ fn a_possible_revoke_explains_an_early_end() {
     let mut script = granted();
     let op = script.invoke(S, Call::LeaseRevoke { id: 7 });
     script.unknown(op, 2 * S);
-    look(&mut script, 3 * S, -1);
+    time_to_live(&mut script, 3 * S, -1);
     assert_eq!(rules(&script), NOTHING);
     script.fail(op, 2 * S, "etcdserver: no leader");
     assert_eq!(rules(&script), ["expired-early"]);
@@ -128,19 +128,19 @@ fn an_unacknowledged_renewal_may_or_may_not_extend_the_lease() {
     let mut script = granted();
     let op = script.invoke(4 * S, Call::LeaseKeepAlive { id: 7 });
     script.unknown(op, 5 * S);
-    look(&mut script, 6 * S, -1);
+    time_to_live(&mut script, 6 * S, -1);
     assert_eq!(rules(&script), NOTHING);
     let mut script = granted();
     let op = script.invoke(14 * S, Call::LeaseKeepAlive { id: 7 });
     script.unknown(op, 15 * S);
-    look(&mut script, 30 * S, 1);
+    time_to_live(&mut script, 30 * S, 1);
     assert_eq!(rules(&script), NOTHING);
 }
 
 #[test]
 fn a_fast_clock_excuses_a_proportionally_early_expiry() {
     let mut script = granted();
-    look(&mut script, 4_900 * MS, -1);
+    time_to_live(&mut script, 4_900 * MS, -1);
     assert_eq!(rules(&script), ["expired-early"]);
     script.nemesis_event(1, 0, &[drifts(0, 0, 50_000)]);
     assert_eq!(rules(&script), NOTHING);
@@ -150,7 +150,7 @@ fn a_fast_clock_excuses_a_proportionally_early_expiry() {
 fn wall_clock_drift_does_not_affect_leases() {
     let mut script = granted();
     script.nemesis_event(1, 0, &[begins(0, FaultKind::Clock, 0)]);
-    look(&mut script, 4_900 * MS, -1);
+    time_to_live(&mut script, 4_900 * MS, -1);
     assert_eq!(rules(&script), ["expired-early"]);
 }
 
@@ -162,7 +162,7 @@ fn drift_excuses_early_expiry_only_while_the_clock_is_fast() {
         for (at, fault_event) in nemesis_events {
             script.nemesis_event(*at, 1, std::slice::from_ref(fault_event));
         }
-        look(&mut script, 14_500 * MS, -1);
+        time_to_live(&mut script, 14_500 * MS, -1);
         rules(&script)
     };
     let fast = || drifts(0, 1, 150_000);
@@ -196,7 +196,7 @@ fn an_ended_lease_does_not_come_back() {
     let mut script = granted();
     renew(&mut script, 9 * S, 0);
     assert_eq!(rules(&script), NOTHING);
-    look(&mut script, 9_500 * MS, 1);
+    time_to_live(&mut script, 9_500 * MS, 1);
     assert_eq!(rules(&script), ["resurrected"]);
     // A leader that has not yet applied the revoke may renew the lease.
     let mut script = healthy();
@@ -205,7 +205,7 @@ fn an_ended_lease_does_not_come_back() {
     assert_eq!(rules(&script), NOTHING);
     // Expiry on the leader's clock is not a definite end.
     let mut script = granted();
-    look(&mut script, 6 * S, -1);
+    time_to_live(&mut script, 6 * S, -1);
     renew(&mut script, 7 * S, 5);
     assert_eq!(rules(&script), NOTHING);
 }
@@ -218,7 +218,7 @@ fn an_older_grant_of_unknown_outcome_may_bring_the_id_back() {
     let body = Body::LeaseGrant { id: 7, ttl_s: 5 };
     script.ok(2 * MS, 3 * MS, Call::LeaseGrant { id: 7, ttl_s: 5 }, 1, body);
     renew(&mut script, 9 * S, 0);
-    look(&mut script, 9_500 * MS, 1);
+    time_to_live(&mut script, 9_500 * MS, 1);
     assert_eq!(rules(&script), NOTHING);
 }
 
@@ -268,10 +268,10 @@ fn a_key_that_a_client_may_have_deleted_is_not_evidence() {
 fn a_deposed_leader_need_not_know_a_renewal_requested_in_its_term() {
     let mut script = granted();
     renew(&mut script, 2 * S, 5);
-    look(&mut script, 2 * S + 2 * MS, 2);
+    time_to_live(&mut script, 2 * S + 2 * MS, 2);
     assert_eq!(rules(&script), ["ttl-too-short"]);
     // The leader of a later term may have served the renewal.
-    let later = look(&mut script, 2 * S + 4 * MS, 4);
+    let later = time_to_live(&mut script, 2 * S + 4 * MS, 4);
     let reported = &mut script.history.operations[later.0 as usize].outcome;
     let Some(Outcome::Ok(reply)) = reported else { panic!("it was answered") };
     reply.header.raft_term += 1;
@@ -287,16 +287,16 @@ fn reported_ttls_must_be_correct() {
     renew(&mut script, S, 4);
     assert_eq!(rules(&script), ["wrong-ttl"]);
     let mut script = granted();
-    look(&mut script, S, 8);
+    time_to_live(&mut script, S, 8);
     assert_eq!(rules(&script), ["wrong-ttl"]);
     let mut script = granted();
     // A new leader resets the TTL and adds an election timeout.
-    look(&mut script, 4 * S, 6);
+    time_to_live(&mut script, 4 * S, 6);
     assert_eq!(rules(&script), NOTHING);
     let mut script = granted();
-    look(&mut script, S, 3);
+    time_to_live(&mut script, S, 3);
     assert_eq!(rules(&script), NOTHING);
-    look(&mut script, S, 2);
+    time_to_live(&mut script, S, 2);
     assert_eq!(rules(&script), ["ttl-too-short"]);
 }
 
@@ -320,13 +320,13 @@ fn a_leader_that_lags_may_renew_an_earlier_lease_of_the_same_id() {
 fn a_deposed_leader_does_not_know_the_renewals_of_later_terms() {
     let mut script = granted();
     let renewal = renew(&mut script, 4 * S, 5);
-    look(&mut script, 5_100 * MS, -1);
+    time_to_live(&mut script, 5_100 * MS, -1);
     assert_eq!(rules(&script), ["expired-early"]);
     if let Some(Outcome::Ok(reply)) = &mut script.history.operations[renewal.0 as usize].outcome {
         reply.header.raft_term = 3;
     }
     assert_eq!(rules(&script), NOTHING);
-    look(&mut script, 5_200 * MS, 0);
+    time_to_live(&mut script, 5_200 * MS, 0);
     assert_eq!(rules(&script), NOTHING);
 }
 
@@ -334,7 +334,7 @@ fn a_deposed_leader_does_not_know_the_renewals_of_later_terms() {
 fn a_deposed_leader_does_not_know_the_revokes_of_later_terms() {
     let mut script = granted();
     let end = revoke(&mut script, 2 * S, 1);
-    look(&mut script, 2 * S + 2 * MS, 3);
+    time_to_live(&mut script, 2 * S + 2 * MS, 3);
     assert_eq!(rules(&script), ["resurrected"]);
     if let Some(Outcome::Ok(reply)) = &mut script.history.operations[end.0 as usize].outcome {
         reply.header.raft_term = 3;
@@ -353,13 +353,13 @@ fn a_denial_between_two_terms_that_follows_the_grant_at_once_has_a_rule_of_its_o
         }
         rules(&script)
     };
-    assert_eq!(before_election(&|it| look(it, 2 * S, -1)), ["grant-unseen"]);
+    assert_eq!(before_election(&|it| time_to_live(it, 2 * S, -1)), ["grant-unseen"]);
     assert_eq!(before_election(&|it| renew(it, 2 * S, 0)), ["expired-early"]);
     let after_a_write =
-        |script: &mut Script| [attach(script, S, "0", 2), look(script, 2 * S, -1)][1];
+        |script: &mut Script| [attach(script, S, "0", 2), time_to_live(script, 2 * S, -1)][1];
     assert_eq!(before_election(&after_a_write), ["expired-early"]);
     let before_a_read =
-        |script: &mut Script| [look(script, 2 * S, -1), read(script, 3 * S, &[], 1)][0];
+        |script: &mut Script| [time_to_live(script, 2 * S, -1), read(script, 3 * S, &[], 1)][0];
     assert_eq!(before_election(&before_a_read), ["expired-early"]);
 }
 
@@ -368,7 +368,7 @@ fn a_denial_while_the_leader_of_its_term_replays_its_log_has_that_rule_too() {
     let while_starting = |started, ready| {
         let mut script = granted();
         attach(&mut script, S, "0", 2);
-        look(&mut script, 2 * S, -1);
+        time_to_live(&mut script, 2 * S, -1);
         let member = MemberIndex(1);
         script.nemesis_event(started, 1, &[FaultEvent::Started(member)]);
         script.internals.raft =
@@ -387,22 +387,22 @@ fn a_denial_while_the_leader_of_its_term_replays_its_log_has_that_rule_too() {
 fn only_keys_that_were_attached_are_named() {
     let mut script = granted();
     attach(&mut script, S, "a", 2);
-    let look = |script: &mut Script, key: &str| {
+    let time_to_live = |script: &mut Script, key: &str| {
         let keys = vec![Blob::text(key)];
         let body = Body::LeaseTimeToLive { id: 7, ttl_s: 3, granted_ttl_s: 5, keys };
         let call = Call::LeaseTimeToLive { id: 7, keys: true };
         script.ok(2 * S, 2 * S + MS, call, 2, body);
     };
-    look(&mut script, "a");
+    time_to_live(&mut script, "a");
     assert_eq!(rules(&script), NOTHING);
-    look(&mut script, "b");
+    time_to_live(&mut script, "b");
     assert_eq!(rules(&script), ["foreign-key"]);
 }
 
 #[test]
 fn several_clusters_are_not_judged() {
     let mut script = granted();
-    look(&mut script, S, -1);
+    time_to_live(&mut script, S, -1);
     assert_eq!(rules(&script), ["expired-early"]);
     if let Some(Outcome::Ok(reply)) = &mut script.history.operations[1].outcome {
         reply.header.cluster_id = 2;

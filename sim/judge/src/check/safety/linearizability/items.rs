@@ -28,7 +28,7 @@ pub(super) struct Item<'a> {
     /// The expected time of the effect: for an expiry, the last renewal plus the TTL.
     pub due: Time,
     /// The lowest and highest revision that the store can have had just before the operation.
-    pub met: (i64, i64),
+    pub revisions_before: (i64, i64),
 }
 
 impl Item<'_> {
@@ -76,7 +76,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
             }
             (claim @ Completion::Answered(reply), None) => {
                 items.expiry(operation, &kept);
-                items.required.push(required(operation, claim, met(reply)));
+                items.required.push(required(operation, claim, revisions_before(reply)));
             }
             (claim @ Completion::Refused(_), None) => {
                 items.required.push(required(operation, claim, (i64::MIN, i64::MAX)));
@@ -145,14 +145,26 @@ fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
     kept
 }
 
-fn required<'a>(operation: &'a Operation, claim: Completion<'a>, met: (i64, i64)) -> Item<'a> {
+fn required<'a>(
+    operation: &'a Operation,
+    claim: Completion<'a>,
+    revisions_before: (i64, i64),
+) -> Item<'a> {
     let call = resolved(operation).unwrap_or_else(|| operation.call.clone());
     let (invoked, returned) = (operation.invocation(), operation.completion());
-    Item { operation: Some(operation), call, claim, invoked, returned, due: invoked.at, met }
+    Item {
+        operation: Some(operation),
+        call,
+        claim,
+        invoked,
+        returned,
+        due: invoked.at,
+        revisions_before,
+    }
 }
 
 fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<'_> {
-    let met = (i64::MIN, i64::MAX);
+    let revisions_before = (i64::MIN, i64::MAX);
     Item {
         operation,
         call,
@@ -160,12 +172,12 @@ fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<
         invoked,
         returned: Moment::NEVER,
         due: invoked.at,
-        met,
+        revisions_before,
     }
 }
 
 /// The range of revisions that the reply allows for the state before the operation.
-pub(super) fn met(reply: &Reply) -> (i64, i64) {
+pub(super) fn revisions_before(reply: &Reply) -> (i64, i64) {
     let after = reply.header.revision;
     let before = match &reply.body {
         _ if after == UNRECORDED => return (i64::MIN, i64::MAX),

@@ -197,7 +197,7 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
             if let Some(timeline) = &mut timeline {
                 // No other order explains the observations either, so a guessed revision must not
                 // excuse a wrong event or read.
-                timeline.forget_doubts();
+                timeline.forget_guesses();
             }
             Decision::Linearizable(timeline)
         }
@@ -228,7 +228,9 @@ fn timeline(
                 && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
-        if matches!(item.claim, Completion::Answered(_)) && item.met.0 == item.met.1 {
+        if matches!(item.claim, Completion::Answered(_))
+            && item.revisions_before.0 == item.revisions_before.1
+        {
             certain = certain.max(item.invoked.at);
         }
         timeline.note(certain, item.invoked.at);

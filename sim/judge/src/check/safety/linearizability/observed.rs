@@ -171,7 +171,7 @@ impl Observed {
         if self.seen.get(&revision).is_some_and(|keys| keys.contains_key(key)) {
             return false;
         }
-        let is_untold = || {
+        let is_undelivered = || {
             self.delivered.iter().any(|((start, end), delivered)| {
                 Span::new(start, end).holds(key) && delivered.holds(revision)
             })
@@ -181,7 +181,7 @@ impl Observed {
             !change.is_delete && matches!(known, Some(Some(_))) && self.is_put_once(&change.kv)
         };
         let is_unchanged = self.unchanged.get(key).is_some_and(|it| it.holds(revision));
-        is_unchanged || is_elsewhere() || is_untold()
+        is_unchanged || is_elsewhere() || is_undelivered()
     }
 
     /// Whether only one put can have given the key its value.

@@ -6,7 +6,7 @@
 use detsim_record::{History, Operation, Reply, Rule, words};
 
 use super::Timeline;
-use super::items::met;
+use super::items::revisions_before;
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::real_time::HighestRevisions;
 
@@ -23,7 +23,7 @@ pub(super) fn find(history: &History, timeline: Option<&Timeline>) -> Vec<Violat
         HighestRevisions::of(shown.map(|(it, reply)| (reply.header.revision, it)).collect());
     let violation = |(later, reply): (&Operation, &Reply)| {
         let (revision, earlier) =
-            highest.before(later).filter(|(revision, _)| met(reply).1 < *revision)?;
+            highest.before(later).filter(|(revision, _)| revisions_before(reply).1 < *revision)?;
         let rule = match later.call.is_mutation() {
             _ if history.has_lost_quorum_data(earlier.invoked, later.completed) => Rule::LostWrite,
             true => Rule::WrongRevision,

@@ -132,7 +132,7 @@ impl<'a> Search<'a> {
         assert!(items.required.iter().all(|item| !matches!(item.claim, Completion::Unknown)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
         let mut by_due: Vec<usize> = (0..count).collect();
-        by_due.sort_by_key(|&item| items.required[item].met.1);
+        by_due.sort_by_key(|&item| items.required[item].revisions_before.1);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
         for (index, item) in items.optional.iter().enumerate() {
             for put in puts(&item.call) {
@@ -214,7 +214,7 @@ impl<'a> Search<'a> {
 
     /// Why a required item has no place, now that the state has passed its revision.
     fn passed_over(&self, item: usize) -> Disagreement {
-        let Item { call, claim, met: (_, high), .. } = &self.items.required[item];
+        let Item { call, claim, revisions_before: (_, high), .. } = &self.items.required[item];
         if let Completion::Answered(reply) = claim
             && call.is_linearizable_read()
             && self.model.refusals(call).is_empty()
@@ -234,12 +234,15 @@ impl<'a> Search<'a> {
     /// The highest revision that the state may reach before more required items are placed.
     fn due_revision(&mut self) -> i64 {
         let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
-        let is_settled =
-            |item: &usize| self.is_placed[*item] || self.items.required[*item].met.1 < passed;
+        let is_settled = |item: &usize| {
+            self.is_placed[*item] || self.items.required[*item].revisions_before.1 < passed
+        };
         while self.by_due.get(self.due).is_some_and(is_settled) {
             self.due += 1;
         }
-        self.by_due.get(self.due).map_or(i64::MAX, |&item| self.items.required[item].met.1)
+        self.by_due
+            .get(self.due)
+            .map_or(i64::MAX, |&item| self.items.required[item].revisions_before.1)
     }
 
     fn is_done(&self) -> bool {
@@ -259,7 +262,7 @@ impl<'a> Search<'a> {
         loop {
             let mut progress = false;
             for item in self.callable().0 {
-                if !self.may_meet(item) {
+                if !self.may_run_now(item) {
                     continue;
                 }
                 *steps = steps.saturating_sub(1);
@@ -279,8 +282,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn may_meet(&self, item: usize) -> bool {
-        let (low, high) = self.item(item).met;
+    fn may_run_now(&self, item: usize) -> bool {
+        let (low, high) = self.item(item).revisions_before;
         (low..=high).contains(&self.model.revision())
     }
 
@@ -294,38 +297,42 @@ impl<'a> Search<'a> {
     /// The state-changing items that can be placed next; the best is last.
     fn continuations(&mut self, steps: &mut u64) -> Vec<usize> {
         let (callable, until) = self.callable();
-        let mut quiet = Vec::new();
-        let mut loud = Vec::new();
-        let mut objecting = Vec::new();
+        let mut without_revision = Vec::new();
+        let mut with_revision = Vec::new();
+        let mut mismatching = Vec::new();
         for &item in &callable {
-            if !self.may_meet(item) {
+            if !self.may_run_now(item) {
                 continue;
             }
             *steps = steps.saturating_sub(1);
             match self.effect(item) {
-                Effect::Contradicts => objecting.push(item),
+                Effect::Contradicts => mismatching.push(item),
                 Effect::Nothing => {}
-                Effect::Quiet => quiet.push(item),
-                Effect::Revision => loud.push(item),
+                Effect::WithoutRevision => without_revision.push(item),
+                Effect::Revision => with_revision.push(item),
             }
         }
         // A reply that is wrong at its own revision does not become right at a later one.
         let revision = self.model.revision();
-        let wrong = objecting.iter().copied().find(|&item| self.item(item).met.1 == revision);
-        if let Some(item) = wrong.filter(|_| quiet.is_empty() && self.longest.is_none()) {
-            loud.clear();
+        let wrong = mismatching
+            .iter()
+            .copied()
+            .find(|&item| self.item(item).revisions_before.1 == revision);
+        if let Some(item) = wrong.filter(|_| without_revision.is_empty() && self.longest.is_none())
+        {
+            with_revision.clear();
             self.note_stuck(&[item]);
-        } else if quiet.is_empty() && loud.is_empty() {
+        } else if without_revision.is_empty() && with_revision.is_empty() {
             self.note_stuck(&callable);
         }
         let by_return = |items: &mut Vec<usize>| {
             items.sort_by_key(|&item| std::cmp::Reverse(self.items.required[item].returned));
         };
-        by_return(&mut loud);
-        by_return(&mut quiet);
-        let mut next = self.optional_continuations(&objecting, until, steps);
-        next.append(&mut loud);
-        next.append(&mut quiet);
+        by_return(&mut with_revision);
+        by_return(&mut without_revision);
+        let mut next = self.optional_continuations(&mismatching, until, steps);
+        next.append(&mut with_revision);
+        next.append(&mut without_revision);
         next
     }
 
@@ -338,7 +345,7 @@ impl<'a> Search<'a> {
         } else if self.model.mark() == mark {
             Effect::Nothing
         } else if self.model.revision() == mark.revision {
-            Effect::Quiet
+            Effect::WithoutRevision
         } else if self.observed.is_none_or(|observed| observed.agrees(&self.model)) {
             Effect::Revision
         } else {
@@ -349,10 +356,10 @@ impl<'a> Search<'a> {
     }
 
     /// Optional items that can fill a missing revision or unblock one of the mismatching items in
-    /// `objecting`. The likeliest is last.
+    /// `mismatching`. The likeliest is last.
     fn optional_continuations(
         &mut self,
-        objecting: &[usize],
+        mismatching: &[usize],
         until: Moment,
         steps: &mut u64,
     ) -> Vec<usize> {
@@ -362,20 +369,20 @@ impl<'a> Search<'a> {
             _ => self.due_revision(),
         };
         let is_missing = next_revision <= limit;
-        let mut wanting = objecting.to_vec();
-        let mut loud = Vec::new();
+        let mut wanting = mismatching.to_vec();
+        let mut with_revision = Vec::new();
         if is_missing {
             for item in self.may_take_revision(next_revision) {
                 match self.optional_effect(item, until, steps) {
                     Effect::Contradicts => wanting.push(item),
-                    Effect::Nothing | Effect::Quiet => {}
-                    Effect::Revision => loud.push(item),
+                    Effect::Nothing | Effect::WithoutRevision => {}
+                    Effect::Revision => with_revision.push(item),
                 }
             }
         }
-        let mut next = self.quiet_helpers(&wanting, until, steps);
-        loud.sort_by_key(|&item| self.likelihood(item, until));
-        next.append(&mut loud);
+        let mut next = self.helpers_without_revision(&wanting, until, steps);
+        with_revision.sort_by_key(|&item| self.likelihood(item, until));
+        next.append(&mut with_revision);
         next
     }
 
@@ -390,22 +397,27 @@ impl<'a> Search<'a> {
     }
 
     /// Optional items that take no revision and change a resource that a `wanting` item uses.
-    fn quiet_helpers(&mut self, wanting: &[usize], until: Moment, steps: &mut u64) -> Vec<usize> {
+    fn helpers_without_revision(
+        &mut self,
+        wanting: &[usize],
+        until: Moment,
+        steps: &mut u64,
+    ) -> Vec<usize> {
         if wanting.is_empty() {
             return Vec::new();
         }
         let count = self.items.required.len();
-        let mut quiet = Vec::new();
+        let mut without_revision = Vec::new();
         for item in count..count + self.items.optional.len() {
             let Some(resource) = resource(&self.item(item).call) else { continue };
             let is_selected =
                 wanting.iter().any(|&other| touches(&self.item(other).call, resource));
-            if is_selected && self.optional_effect(item, until, steps) == Effect::Quiet {
-                quiet.push(item);
+            if is_selected && self.optional_effect(item, until, steps) == Effect::WithoutRevision {
+                without_revision.push(item);
             }
         }
-        quiet.sort_by_key(|&item| self.likelihood(item, until));
-        quiet
+        without_revision.sort_by_key(|&item| self.likelihood(item, until));
+        without_revision
     }
 
     /// An optional item's priority; higher is tried sooner. Lease expiries that are overdue come
@@ -470,7 +482,7 @@ impl<'a> Search<'a> {
     }
 
     /// Undoes the last step.
-    fn unlift(&mut self) {
+    fn undo_step(&mut self) {
         let step = self.path.pop().expect("there is a step to undo");
         self.model.undo(step.mark);
         self.is_placed[step.item] = false;
@@ -485,7 +497,7 @@ impl<'a> Search<'a> {
     fn go_back(&mut self) -> bool {
         let Some(mut choice) = self.choices.pop() else { return false };
         while self.path.len() > choice.steps {
-            self.unlift();
+            self.undo_step();
         }
         self.due = choice.due;
         let item = choice.untried.pop().expect("a choice is kept while it has continuations");
@@ -506,7 +518,7 @@ impl<'a> Search<'a> {
             return;
         };
         let revision = self.model.revision();
-        let (low, high) = self.item(item).met;
+        let (low, high) = self.item(item).revisions_before;
         let mismatch = if high < revision {
             self.passed_over(item)
         } else if low > revision {
@@ -550,7 +562,7 @@ enum Effect {
     Contradicts,
     Nothing,
     /// The operation changes leases or the compact revision, without a new revision.
-    Quiet,
+    WithoutRevision,
     /// The operation creates a revision.
     Revision,
 }

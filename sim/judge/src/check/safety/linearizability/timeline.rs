@@ -88,7 +88,7 @@ impl Timeline {
     }
 
     /// Treats every guessed revision as certain.
-    pub fn forget_doubts(&mut self) {
+    pub fn forget_guesses(&mut self) {
         self.doubtful.clear();
     }
 

@@ -143,14 +143,15 @@ fn revision<'a>(
     let Some(shown) = metrics.sum(REVISION) else { return };
     report.count(&[Rule::WrongGauge], 1);
     let contradicts = |operation: &'a Operation| {
-        let told = operation.revision()?;
-        (operation.precedes(page) && told > shown || page.precedes(operation) && told < shown)
-            .then_some((operation, told))
+        let reported = operation.revision()?;
+        (operation.precedes(page) && reported > shown
+            || page.precedes(operation) && reported < shown)
+            .then_some((operation, reported))
     };
-    if let Some((operation, told)) = answered.find_map(contradicts) {
-        let order = if told > shown { "before" } else { "after" };
+    if let Some((operation, reported)) = answered.find_map(contradicts) {
+        let order = if reported > shown { "before" } else { "after" };
         let text = format!(
-            "{REVISION} is {shown}, but {operation} {order} the scrape returned revision {told}"
+            "{REVISION} is {shown}, but {operation} {order} the scrape returned revision {reported}"
         );
         report.find(Rule::WrongGauge, Evidence::of(&[page, operation]), text);
     }

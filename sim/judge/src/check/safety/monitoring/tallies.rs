@@ -138,8 +138,10 @@ impl<'a> Tallies<'a> {
         let bounds =
             bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));
         for (selector, least, most) in bounds.chain([events]) {
-            let is_owed = is_whole || selector.starts_with("grpc_");
-            let Some(counted) = metrics.sum(selector).or(is_owed.then_some(0)) else { continue };
+            let is_required = is_whole || selector.starts_with("grpc_");
+            let Some(counted) = metrics.sum(selector).or(is_required.then_some(0)) else {
+                continue;
+            };
             let text = match most {
                 _ if counted < least as i64 => format!("clients had already seen at least {least}"),
                 Some(most) if counted > most as i64 => format!("clients had requested only {most}"),

@@ -49,16 +49,16 @@ pub(in crate::check) fn check(
     }
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
-        held(history, restored.saved, from, (stores, timelines), &mut report);
+        revision_at_index(history, restored.saved, from, (stores, timelines), &mut report);
         if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
             content(history, restored, timeline, &mut report);
         }
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
-        given_again(history, &owners, &mut report);
+        reissued_tokens(history, &owners, &mut report);
         watches::check(history, &owners, timelines, &mut report);
-        shared(history, &owners, &mut report);
+        shared_cluster_id(history, &owners, &mut report);
         hashes(history, &owners, &mut report);
     }
     report.finish()
@@ -193,7 +193,7 @@ fn reported_revision(operation: &Operation) -> Option<i64> {
 }
 
 /// Checks that a snapshot's revision equals the model's revision at the snapshot's raft index.
-fn held(
+fn revision_at_index(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
@@ -225,7 +225,7 @@ fn held(
 }
 
 /// Checks that no member that was left out of a restore has the cluster ID of the restored cluster.
-fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let cluster =
         |operation: &Operation| operation.reply().map_or(0, |reply| reply.header.cluster_id);
     let store = |operation: &Operation| owners.member(operation.member, operation.invoked);
@@ -356,7 +356,7 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// Checks that a restored cluster does not issue a fencing token again to another contender,
 /// because tokens guard external resources.
-fn given_again(history: &History, owners: &Owners<'_>, report: &mut Report) {
+fn reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut given = BTreeMap::new();
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };

@@ -22,7 +22,7 @@ pub(in crate::check) use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::health::Health;
-use crate::check::liveness::{self, Unmet, excuse, slow_reader};
+use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::{Report, Violation};
 
 /// Checks every watch.
@@ -41,7 +41,7 @@ pub(in crate::check) fn check(
     let mut events = 0;
     let mut ended = 0;
     let mut silent = Vec::new();
-    let mut is_event_owed = false;
+    let mut has_undelivered = false;
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
     for &(operation, watch) in &watches {
         let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
@@ -54,7 +54,7 @@ pub(in crate::check) fn check(
         silences.note(&state, None);
         events += state.events;
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);
-        is_event_owed |= state.first_undelivered(health.acknowledged().by(end)).is_some();
+        has_undelivered |= state.first_undelivered(health.acknowledged().by(end)).is_some();
         for (at, wrong) in state.violations {
             let mut violation = Violation::of(operation, wrong);
             violation.evidence.at = at;
@@ -66,16 +66,16 @@ pub(in crate::check) fn check(
         if history.app_of(operation.client).is_some() {
             continue;
         }
-        report.count(&[Rule::Undelivered], usize::from(silences.unmet.is_empty()));
+        report.count(&[Rule::Undelivered], usize::from(silences.overdue.is_empty()));
         report.count(
             &[Rule::ProgressUnanswered],
             if watch.request_progress_ms > 0 { reports } else { 0 },
         );
         match history.external {
             Some(_) => {
-                silent.extend(silences.unmet.into_iter().find(|it| excuse(health, it).is_none()))
+                silent.extend(silences.overdue.into_iter().find(|it| excuse(health, it).is_none()))
             }
-            None => liveness::check(silences.unmet, health, &mut report),
+            None => liveness::check(silences.overdue, health, &mut report),
         }
         if let Some(leaders) = &leaders {
             let slow = slow_reader(health, operation);
@@ -97,7 +97,7 @@ pub(in crate::check) fn check(
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
     if history.external.is_some() {
-        report_external(history, &silent, (events, is_event_owed), &mut report);
+        report_external(history, &silent, (events, has_undelivered), &mut report);
     }
     report.finish()
 }
@@ -133,18 +133,18 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
 /// fail the run.
 fn report_external(
     history: &History,
-    silent: &[Unmet<'_>],
-    (events, is_event_owed): (usize, bool),
+    silent: &[Obligation<'_>],
+    (events, has_undelivered): (usize, bool),
     report: &mut Report,
 ) {
-    if let Some(first) = silent.first().map(|unmet| unmet.describe(history)) {
+    if let Some(first) = silent.first().map(|overdue| overdue.describe(history)) {
         report.remark(format!(
             "{} got no response for too long, for no known reason; for example, {first}",
             counted(silent.len(), "watches")
         ));
     }
     if events == 0
-        && (is_event_owed
+        && (has_undelivered
             || !history.watched.iter().any(|it| it.message.created && !it.message.canceled)
             || history.watched.iter().any(|it| it.message.canceled))
     {

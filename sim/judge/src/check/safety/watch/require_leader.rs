@@ -89,7 +89,7 @@ impl<'a> Leaders<'a> {
             let is_needless =
                 !watch.require_leader || self.had_one(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
-            if report.is_owed(Rule::CancelReason, exemption) && is_needless {
+            if report.is_required(Rule::CancelReason, exemption) && is_needless {
                 let text = "was cancelled for lack of a leader, although its member had a leader or the \
                      watch did not require one";
                 self.find(Rule::CancelReason, operation, operation.completed, text, report);
@@ -105,7 +105,8 @@ impl<'a> Leaders<'a> {
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // `None` sorts first, so this picks a message without an exemption if there is one.
         let kept = overdue.map(|at| (delay(at), at)).min();
-        if report.is_owed(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
+        if report
+            .is_required(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept
         {
             let text = "requires a leader and is still open, although its member has had no leader for \

@@ -10,7 +10,7 @@ use detsim_record::{KeyValue, Operation, Rule, Time, Watch, Watched};
 use super::state::WatchState;
 use crate::check::Health;
 use crate::check::health::Needs;
-use crate::check::liveness::Unmet;
+use crate::check::liveness::Obligation;
 
 /// Measures the gaps between the responses of one watch.
 pub(super) struct Silences<'a> {
@@ -21,12 +21,12 @@ pub(super) struct Silences<'a> {
     /// progress notification.
     last: Option<(Time, Time)>,
     /// The gaps that are too long for a healthy member.
-    pub unmet: Vec<Unmet<'a>>,
+    pub overdue: Vec<Obligation<'a>>,
 }
 
 impl<'a> Silences<'a> {
     pub fn new(operation: &'a Operation, watch: &'a Watch, health: &'a Health<'a>) -> Silences<'a> {
-        Silences { operation, watch, health, last: None, unmet: Vec::new() }
+        Silences { operation, watch, health, last: None, overdue: Vec::new() }
     }
 
     /// Measures the gap before the `next` response, or before the end of the watch if `next` is
@@ -35,11 +35,11 @@ impl<'a> Silences<'a> {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
         let silence = health.bounds.silence();
-        let mut require = |rule, from: Time, allowed, owed: &str| {
+        let mut require = |rule, from: Time, allowed, pending: &str| {
             if from.after(allowed) < until {
-                let fact = format!("has waited {} ms for {owed}", until.since(from).as_millis());
+                let fact = format!("has waited {} ms for {pending}", until.since(from).as_millis());
                 let grace = Duration::ZERO;
-                self.unmet.push(Unmet {
+                self.overdue.push(Obligation {
                     rule,
                     operation,
                     needs: Needs::Quorum,
@@ -65,11 +65,11 @@ impl<'a> Silences<'a> {
             && let Some(change) = state.first_undelivered(health.acknowledged().by(until))
         {
             let KeyValue { key, mod_revision, .. } = &change.kv;
-            let owed = format!("the change of {key:?} at revision {mod_revision}");
+            let pending = format!("the change of {key:?} at revision {mod_revision}");
             let since = health.acknowledged().first(*mod_revision).max(operation.invoked);
-            require(Rule::Undelivered, since.max(delivery), silence, &owed);
+            require(Rule::Undelivered, since.max(delivery), silence, &pending);
             if since < delivery {
-                require(Rule::Undelivered, since, health.history.recovery_within(until), &owed);
+                require(Rule::Undelivered, since, health.history.recovery_within(until), &pending);
             }
         }
         if let Some(next) = state.next().filter(|_| watch.request_progress_ms > 0) {

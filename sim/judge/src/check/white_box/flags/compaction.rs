@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
 
-use super::Promises;
+use super::FlagChecker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
@@ -24,7 +24,7 @@ fn compacts(entry: &Committed) -> Option<i64> {
     }
 }
 
-impl Promises<'_> {
+impl FlagChecker<'_> {
     pub(super) fn auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
         let Some(retention) = self.internals.flags.first().map(|it| it.retention) else { return };
         if self.internals.flags.iter().any(|it| it.retention != retention) {
@@ -64,7 +64,7 @@ impl Promises<'_> {
         };
         let mut exemptions = self.health.during(since, at).map(|window| window.waiver());
         let drift = exemptions.find(|it| it.exemption == Exemption::ClockDrift);
-        if report.is_owed(Rule::CompactedEarly, drift) && revision > allowed {
+        if report.is_required(Rule::CompactedEarly, drift) && revision > allowed {
             let text = format!(
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
                  compact only up to {allowed}",
@@ -93,7 +93,7 @@ impl Promises<'_> {
                 let by_then =
                     by_then.filter(|it| it.op.is_none() || log.effect(it.index).has_succeeded);
                 let compacted = by_then.filter_map(compacts).max().unwrap_or(0);
-                if report.is_owed(Rule::CompactionMissed, span.term.err()) && compacted < due {
+                if report.is_required(Rule::CompactionMissed, span.term.err()) && compacted < due {
                     let text = format!(
                         "has had a working leader for {} ms, but history is compacted only up to \
                          revision {compacted}; with {}, it should be compacted up to {due}",

@@ -45,27 +45,28 @@ pub(in crate::check) fn check(
         .installs
         .iter()
         .map(|&(member, at)| (member, at.before(health.bounds.round())..=at));
-    let promises = Promises { history, internals, health, loads: loads.chain(installs).collect() };
+    let checker =
+        FlagChecker { history, internals, health, loads: loads.chain(installs).collect() };
     if internals.is_inferred {
         report.not_checked("snapshots and the log's length: this world records no internal state");
     }
     for samples in &by_process(internals.measured.iter()) {
-        promises.snapshot_count(samples, &mut report);
-        promises.catchup_entries(samples, &mut report);
+        checker.snapshot_count(samples, &mut report);
+        checker.catchup_entries(samples, &mut report);
     }
-    promises.auto_compaction(log, &mut report);
-    promises.pre_vote(&mut report);
+    checker.auto_compaction(log, &mut report);
+    checker.pre_vote(&mut report);
     for operation in history.own_operations() {
-        promises.max_request_bytes(operation, &mut report);
-        promises.strict_reconfig_check(operation, &mut report);
+        checker.max_request_bytes(operation, &mut report);
+        checker.strict_reconfig_check(operation, &mut report);
     }
-    promises.progress_interval(&mut report);
-    promises.token_ttl(&mut report);
+    checker.progress_interval(&mut report);
+    checker.token_ttl(&mut report);
     report.note(internals.flags.len(), "processes checked against their command-line flags");
     report.finish()
 }
 
-struct Promises<'a> {
+struct FlagChecker<'a> {
     history: &'a History,
     internals: &'a Internals,
     health: &'a Health<'a>,
@@ -73,7 +74,7 @@ struct Promises<'a> {
     loads: Vec<(MemberIndex, RangeInclusive<Time>)>,
 }
 
-impl Promises<'_> {
+impl FlagChecker<'_> {
     /// The flags of the member's process at this time.
     fn flags(&self, member: MemberIndex, at: Time) -> Option<&ProcessFlags> {
         let started =
@@ -99,7 +100,7 @@ impl Promises<'_> {
             };
             let (count, applied) = (flags.snapshot_count, then.log.applied);
             if applied > count
-                && report.is_owed(
+                && report.is_required(
                     Rule::SnapshotMissed,
                     self.health.impairment(now.member, then.at, now.at),
                 )
@@ -223,7 +224,7 @@ impl Promises<'_> {
             .or_else(|| competing_change(self.health, operation));
         let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
         let running = voters.iter().filter(is_running).count();
-        if report.is_owed(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
+        if report.is_required(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
             let fact = format!(
                 "leaves {} voters, of which only {running} are running; \
                  --strict-reconfig-check is on",
@@ -274,7 +275,7 @@ impl Promises<'_> {
                 let exemption = (self.health.impairment(operation.member, last.at, due))
                     .or_else(|| self.health.dead_connection(operation, due))
                     .or_else(|| slow_reader(self.health, operation));
-                if report.is_owed(Rule::ProgressMissed, exemption) {
+                if report.is_required(Rule::ProgressMissed, exemption) {
                     let text = format!(
                         "{operation} has received nothing for {} ms; \
                          --watch-progress-notify-interval is {} ms",

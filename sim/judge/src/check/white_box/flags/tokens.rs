@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
 
-use super::Promises;
+use super::FlagChecker;
 use crate::check::report::{Evidence, Report};
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
@@ -21,7 +21,7 @@ fn is_served(operation: &Operation) -> bool {
     }
 }
 
-impl Promises<'_> {
+impl FlagChecker<'_> {
     pub(super) fn token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
         let may_have_effect =
@@ -77,7 +77,7 @@ impl Promises<'_> {
             oldest.before(bounds.catch_up()),
             operation.completed,
         );
-        if report.is_owed(Rule::TokenKept, exemption) {
+        if report.is_required(Rule::TokenKept, exemption) {
             let fact = format!(
                 "was served with a token that this member has not seen for {} ms; \
                  --auth-token-ttl is {} s",
@@ -94,7 +94,7 @@ impl Promises<'_> {
         let (member, from, to) = (operation.member, last.invoked, operation.completed);
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
-        if report.is_owed(Rule::TokenDropped, self.health.impairment(member, from, to))
+        if report.is_required(Rule::TokenDropped, self.health.impairment(member, from, to))
             && is_refused
             && !self.has_loaded(member, from, to)
         {

@@ -232,7 +232,9 @@ impl<'a> Claims<'a> {
             (Call::Concurrency(call), body) => {
                 let process = self.log.history.process_of(operation);
                 let is_etcd = process.is_none_or(|process| process.release.is_some());
-                claim(Rule::WrongOwner, current, move |state| state.bears_out(call, body, is_etcd))
+                claim(Rule::WrongOwner, current, move |state| {
+                    state.agrees_with(call, body, is_etcd)
+                })
             }
             _ => None,
         }
@@ -274,7 +276,7 @@ impl State<'_> {
     }
 
     /// Whether the keys agree with a response of the `Lock` or the `Election` service.
-    fn bears_out(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
+    fn agrees_with(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
         match (call, body) {
             // In etcd, a campaign does not notice if its own key is deleted while it waits.
             (_, Body::Acquired { create_revision: Some(own), .. }) if is_etcd => {

@@ -36,7 +36,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     let mut raft = Raft { history, report };
     raft.elections(&internals.raft);
     raft.votes(internals);
-    raft.no_way_back(&internals.raft);
+    raft.monotonic_state(&internals.raft);
     if internals.is_inferred {
         raft.synced(internals);
         let mut report = raft.report;
@@ -203,7 +203,7 @@ impl Raft<'_> {
 
     /// Checks that a process's term and commit index never decrease, that it keeps its vote within
     /// a term, and that it commits nothing beyond its log.
-    fn no_way_back(&mut self, states: &[RaftState]) {
+    fn monotonic_state(&mut self, states: &[RaftState]) {
         let mut last: BTreeMap<(MemberIndex, u32), &RaftState> = BTreeMap::new();
         for state in states {
             if let Some(before) = last.insert((state.member, state.incarnation), state) {

@@ -155,9 +155,9 @@ impl Raft<'_> {
         };
         // A snapshot raises the commit index of a WAL, but not its last entry.
         let is_complete = entry.index <= own.commit || (entry.term, entry.index) <= own.last;
-        let is_owed = !self.history.has_lost_quorum_data(Time::ZERO, at);
-        self.report.count(&[Rule::LeaderCompleteness], is_owed.into());
-        if is_owed && !is_complete {
+        let is_required = !self.history.has_lost_quorum_data(Time::ZERO, at);
+        self.report.count(&[Rule::LeaderCompleteness], is_required.into());
+        if is_required && !is_complete {
             let (last_term, last_index) = own.last;
             let text = format!(
                 "becomes leader of term {term} with a log that ends at entry {last_index} of \

@@ -36,7 +36,7 @@ pub(super) fn check(
         let is_in_flight =
             is_refused && is_in_flight(history, internals, &log[..=position], health);
         let exemption = health.grant(Exemption::ExpiryInFlight, entry.at).filter(|_| is_in_flight);
-        if report.is_owed(Rule::ExpiryRefused, exemption) && is_refused {
+        if report.is_required(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
                 "the expiry of lease {id} at index {} has no effect: the leader proposed it \
                  without credentials, although it knew by then that authentication was enabled",
@@ -63,8 +63,8 @@ fn is_in_flight(
         .iter()
         .find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
     let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
-    let told = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
-    let applied = applied.chain(told).find(|&(cluster, member, index, _)| {
+    let reported = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
+    let applied = applied.chain(reported).find(|&(cluster, member, index, _)| {
         leader.is_some_and(|it| (it.cluster, it.member) == (cluster, member))
             && index >= enable.index
     });

@@ -191,7 +191,7 @@ impl FromModel {
         self.revisions.into_iter().for_each(|violation| report.violation(violation));
         for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
             let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
-            if !report.is_owed(Rule::ModelDivergence, exemption) {
+            if !report.is_required(Rule::ModelDivergence, exemption) {
                 continue;
             }
             let who = describe::member(history, member);

@@ -116,11 +116,11 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
         backups.map(|it| it.invoked..=it.reply().map_or(Time::NEVER, |_| it.completed)).collect();
     let at_once =
         spans.iter().map(|one| spans.iter().filter(|it| it.contains(one.start())).count());
-    let has_cut_log = |process: &ServerProcess| {
+    let has_compacted_log = |process: &ServerProcess| {
         let flags = ["snapshot-count", "snapshot-catchup-entries"];
         flags.iter().any(|flag| process.number(flag).unwrap_or(KEPT_ENTRIES) <= entry.index)
     };
-    let may_transfer = history.processes.iter().any(has_cut_log)
+    let may_transfer = history.processes.iter().any(has_compacted_log)
         || sent().any(|it| matches!(it.call, Call::MemberAdd { .. }))
         || internals.measured.iter().any(|it| it.log.holds > 0)
         || !internals.installs.is_empty();

@@ -21,7 +21,7 @@ impl Process<'_> {
     /// is skipped if a client requested a snapshot or a defragmentation, or if the member pinned a
     /// new state.
     pub(super) fn held(&self, health: &Health<'_>, report: &mut Report) {
-        for period in health.quiet_periods() {
+        for period in health.recovery_periods() {
             let since = period.until.before(health.bounds.round());
             let samples =
                 self.measurements.iter().filter(|it| (since..=period.until).contains(&it.at));

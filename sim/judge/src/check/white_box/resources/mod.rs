@@ -105,7 +105,7 @@ impl Process<'_> {
                 since = Some(log);
                 continue;
             };
-            let Some(covered) = cut_behind(before, log) else { continue };
+            let Some(covered) = covered_at_compaction(before, log) else { continue };
             since = Some(log);
             report.count(&[Rule::LogKept], 1);
             let due = covered.saturating_sub(log.catchup_entries);
@@ -236,7 +236,7 @@ fn has_put(operation: &Operation) -> bool {
 
 /// The index that the database covered at the last log compaction between two samples. `None`
 /// unless a compaction was certainly due.
-fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
+fn covered_at_compaction(before: &LogStats, now: &LogStats) -> Option<u64> {
     let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
     let early = is_looked_at.then(|| before.applied.min(before.covered));
     let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);

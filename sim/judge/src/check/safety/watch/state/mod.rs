@@ -65,7 +65,7 @@ pub(in crate::check) struct WatchState<'a> {
 
 /// Whether an event differs from a change only in its version and create revision, and an earlier
 /// change of the key is a guess of the search. A wrong guess would explain that difference.
-fn differs_by_doubt(timeline: &Timeline, event: &Event, change: &Change) -> bool {
+fn differs_by_guess(timeline: &Timeline, event: &Event, change: &Change) -> bool {
     let Change { kv, is_delete } = change;
     let (create_revision, version) = (kv.create_revision, kv.version);
     let mut earlier = timeline.model.changes_between(1, kv.mod_revision - 1).iter();
@@ -158,7 +158,7 @@ impl<'a> WatchState<'a> {
 
     /// The first undelivered change up to `revision`.
     pub fn first_undelivered(&self, revision: i64) -> Option<&'a Change> {
-        self.next().and_then(|_| self.owed_before(revision + 1))
+        self.next().and_then(|_| self.undelivered_before(revision + 1))
     }
 
     /// Checks the next message.
@@ -416,7 +416,7 @@ impl<'a> WatchState<'a> {
     fn content(&mut self, event: &Event) {
         let Some(timeline) = self.timeline else { return };
         let revision = event.kv.mod_revision;
-        if let Some(skipped) = self.owed_before(revision) {
+        if let Some(skipped) = self.undelivered_before(revision) {
             let text = format!(
                 "the watch received {} but missed the earlier change of {:?} at revision {}",
                 describe_event(event),
@@ -431,21 +431,21 @@ impl<'a> WatchState<'a> {
             self.next = revision;
             self.delivered_of_next = 0;
         }
-        let mut owed = timeline
+        let mut pending = timeline
             .model
             .changes_at(revision)
             .iter()
             .filter(|change| concerns(self.watch, change));
         let expected = match timeline.basis {
-            Basis::Revisions => owed.find(|change| change.kv.key == event.kv.key),
-            _ => owed.nth(self.delivered_of_next),
+            Basis::Revisions => pending.find(|change| change.kv.key == event.kv.key),
+            _ => pending.nth(self.delivered_of_next),
         };
         self.delivered_of_next += 1;
         let is_same = |change: &Change| {
             change.is_delete == event.is_delete && is_consistent_with(&change.kv, &event.kv)
         };
         let is_like =
-            |change: &Change| is_same(change) || differs_by_doubt(timeline, event, change);
+            |change: &Change| is_same(change) || differs_by_guess(timeline, event, change);
         if !expected.is_some_and(is_like) {
             self.has_diverged = true;
             let all = timeline.model.changes_at(revision);
@@ -474,10 +474,10 @@ impl<'a> WatchState<'a> {
 
     /// The first undelivered change below `revision`. Changes that the search has only guessed are
     /// ignored.
-    fn owed_before(&self, revision: i64) -> Option<&'a Change> {
+    fn undelivered_before(&self, revision: i64) -> Option<&'a Change> {
         let timeline = self.timeline?;
         let watch = self.watch;
-        let owed = |from: i64, to: i64| {
+        let pending = |from: i64, to: i64| {
             timeline.model.changes_in(Span::new(&watch.key, &watch.range_end), from, to).filter(
                 |change| concerns(watch, change) && !timeline.is_uncertain(change.kv.mod_revision),
             )
@@ -485,9 +485,9 @@ impl<'a> WatchState<'a> {
         if revision <= self.next {
             return None;
         }
-        owed(self.next, self.next)
+        pending(self.next, self.next)
             .nth(self.delivered_of_next)
-            .or_else(|| owed(self.next + 1, revision - 1).next())
+            .or_else(|| pending(self.next + 1, revision - 1).next())
     }
 
     /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
@@ -528,7 +528,7 @@ impl<'a> WatchState<'a> {
         if message.fragment || self.has_diverged || self.timeline.is_none() {
             return;
         }
-        if self.owed_before(revision + 1).is_some() {
+        if self.undelivered_before(revision + 1).is_some() {
             self.has_diverged = true;
             self.missed.get_or_insert(revision);
             let keys = Vec::from_iter(self.of_last.iter().map(|(key, _)| key));
@@ -570,7 +570,7 @@ impl<'a> WatchState<'a> {
         }
         let may_be_premature = may_be_overtaken && self.last.is_none();
         if !self.has_diverged
-            && let Some(missing) = self.owed_before(reported + 1)
+            && let Some(missing) = self.undelivered_before(reported + 1)
         {
             let text = format!(
                 "a progress notification for revision {reported} arrived before the change of {:?} \

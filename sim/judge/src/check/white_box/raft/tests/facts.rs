@@ -59,7 +59,7 @@ const COMMITTED_LATER: usize = 29;
 
 /// Three members found a cluster and add a learner, all in entries of term 1. The first leads
 /// term 2 and commits up to 6; the second leads term 3 and commits up to 8.
-fn sound() -> Internals {
+fn valid_run() -> Internals {
     let mut facts = Vec::new();
     for member in 0..4 {
         facts.push(fact(1, member, run(1, 1, 0)));
@@ -92,7 +92,7 @@ fn sound() -> Internals {
 }
 
 fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<String> {
-    let mut internals = sound();
+    let mut internals = valid_run();
     corrupt(&mut internals);
     rules(&internals)
 }
@@ -103,7 +103,7 @@ fn with(internals: &mut Internals, at: u64, member: usize, event: RaftEvent) {
 
 #[test]
 fn a_sound_run_passes() {
-    assert_eq!(rules(&sound()), Vec::<String>::new());
+    assert_eq!(rules(&valid_run()), Vec::<String>::new());
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn vote(member: usize, term: u64, candidate: u64) -> VoteSent {
 }
 
 /// `n1` leads term 2, `n2` term 3; three entries are applied by both.
-fn sound() -> Internals {
+fn valid_run() -> Internals {
     Internals {
         raft: vec![
             state(10, 0, 2, RaftRole::Leader),
@@ -88,14 +88,14 @@ fn rules(internals: &Internals) -> Vec<String> {
 }
 
 fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<String> {
-    let mut internals = sound();
+    let mut internals = valid_run();
     corrupt(&mut internals);
     rules(&internals)
 }
 
 #[test]
 fn a_sound_run_passes() {
-    assert_eq!(rules(&sound()), Vec::<String>::new());
+    assert_eq!(rules(&valid_run()), Vec::<String>::new());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::check::health::{Health, Needs};
 
 /// A reply that shows that a lease exists.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseObservation<'a> {
+pub(super) struct Sighting<'a> {
     pub operation: &'a Operation,
     pub what: &'static str,
 }
@@ -33,7 +33,7 @@ pub(super) struct End<'a> {
 
 /// One lease, from its acknowledged grant until its ID may have been granted again.
 #[derive(Debug)]
-pub(super) struct Life<'a> {
+pub(super) struct Lifetime<'a> {
     pub id: i64,
     pub ttl: Duration,
     /// The grant, and the renewals that were acknowledged.
@@ -45,16 +45,16 @@ pub(super) struct Life<'a> {
     /// The earliest time at which the ID may have been granted again.
     pub until: Time,
     pub ends: Vec<End<'a>>,
-    pub signs: Vec<LeaseObservation<'a>>,
+    pub sightings: Vec<Sighting<'a>>,
     /// The TTLs in seconds with which the id was granted before.
     pub earlier_ttls_s: Vec<i64>,
 }
 
-impl Life<'_> {
-    /// The latest time at which a request invoked before `sign` can have renewed the lease. A
+impl Lifetime<'_> {
+    /// The latest time at which a request invoked before `sighting` can have renewed the lease. A
     /// member keeps trying a renewal after its client has given up, and resumes it after a fault.
-    pub fn last_renewal_before(&self, sign: &Operation, health: &Health<'_>) -> Time {
-        let is_earlier = |op: &&&Operation| op.invoked <= sign.invoked && op.id != sign.id;
+    pub fn last_renewal_before(&self, sighting: &Operation, health: &Health<'_>) -> Time {
+        let is_earlier = |op: &&&Operation| op.invoked <= sighting.invoked && op.id != sighting.id;
         let sure = self.renewals.iter().filter(is_earlier).map(|op| op.completed);
         let timeout = health.bounds.request_timeout();
         let doubtful = self.doubtful.iter().filter(is_earlier);
@@ -70,10 +70,10 @@ impl Life<'_> {
 
 /// Every lifetime that begins with an acknowledged grant, unless an earlier grant of the same id
 /// may take effect during or after it.
-pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
+pub(super) fn lifetimes(history: &History) -> Vec<Lifetime<'_>> {
     let grants = grants(history);
     let mut by_id = collect(history);
-    let mut lives = Vec::new();
+    let mut lifetimes = Vec::new();
     for (id, granted) in &grants {
         let about = by_id.remove(id).unwrap_or_default();
         let mut ttls_s = Vec::new();
@@ -81,14 +81,14 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
             let Some((_, ttl_s)) = acknowledged(operation) else { break };
             let next = granted.get(index + 1).copied();
             let ttl = Duration::from_secs(ttl_s.max(0) as u64);
-            lives.push(Life {
+            lifetimes.push(Lifetime {
                 earlier_ttls_s: ttls_s.clone(),
-                ..life(*id, ttl, operation, next, &about)
+                ..lifetime(*id, ttl, operation, next, &about)
             });
             ttls_s.push(ttl_s);
         }
     }
-    lives
+    lifetimes
 }
 
 /// Grants that were acknowledged or may have taken effect, by lease id, in invocation order.
@@ -118,16 +118,16 @@ struct LeaseEvidence<'a> {
     doubtful: Vec<&'a Operation>,
     revokes: Vec<&'a Operation>,
     ends: Vec<End<'a>>,
-    signs: Vec<LeaseObservation<'a>>,
+    sightings: Vec<Sighting<'a>>,
 }
 
-fn life<'a>(
+fn lifetime<'a>(
     id: i64,
     ttl: Duration,
     grant: &'a Operation,
     next: Option<&'a Operation>,
     about: &LeaseEvidence<'a>,
-) -> Life<'a> {
+) -> Lifetime<'a> {
     let until = next.map_or(Time::NEVER, |next| next.invoked);
     let within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
     let is_spent = |revoke: &Operation| revoke.reply().is_some() && revoke.precedes(grant);
@@ -140,7 +140,7 @@ fn life<'a>(
     {
         ends.push(End { operation: again, what: "granted the same ID again", is_definite: true });
     }
-    Life {
+    Lifetime {
         id,
         ttl,
         renewals,
@@ -148,7 +148,12 @@ fn life<'a>(
         revokes: about.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
         until,
         ends,
-        signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
+        sightings: about
+            .sightings
+            .iter()
+            .copied()
+            .filter(|sighting| within(sighting.operation))
+            .collect(),
         earlier_ttls_s: Vec::new(),
     }
 }
@@ -158,18 +163,20 @@ fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
     for operation in &history.operations {
         match operation.call {
             Call::LeaseKeepAlive { id } => renewal(operation, about.entry(id).or_default()),
-            Call::LeaseTimeToLive { id, .. } => look(operation, about.entry(id).or_default()),
+            Call::LeaseTimeToLive { id, .. } => {
+                time_to_live(operation, about.entry(id).or_default())
+            }
             Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
                 let what = "was refused because the lease exists";
-                about.entry(id).or_default().signs.push(LeaseObservation { operation, what });
+                about.entry(id).or_default().sightings.push(Sighting { operation, what });
             }
             _ => {}
         }
         missing(operation, &mut about);
     }
-    for (id, sign) in history.operations.iter().flat_map(used) {
-        about.entry(id).or_default().signs.push(sign);
+    for (id, sighting) in history.operations.iter().flat_map(used) {
+        about.entry(id).or_default().sightings.push(sighting);
     }
     about
 }
@@ -184,7 +191,7 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
             }),
             _ => {
                 about.renewals.push(operation);
-                about.signs.push(LeaseObservation { operation, what: "renewed the lease" });
+                about.sightings.push(Sighting { operation, what: "renewed the lease" });
             }
         },
         Some(Outcome::Fail(text)) if text == REFUSED => {}
@@ -192,7 +199,7 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     }
 }
 
-fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn time_to_live<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     let Some(body) = operation.body() else { return };
     match body {
         Body::LeaseTimeToLive { ttl_s: ..0, .. } => about.ends.push(End {
@@ -200,7 +207,7 @@ fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
             what: "says that the lease is gone",
             is_definite: false,
         }),
-        _ => about.signs.push(LeaseObservation { operation, what: "reports a TTL for the lease" }),
+        _ => about.sightings.push(Sighting { operation, what: "reports a TTL for the lease" }),
     }
 }
 
@@ -232,23 +239,22 @@ fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence
 
 /// The leases that a linearizable answer shows to be alive: those to which it has attached a key,
 /// and those of the current keys that it has read.
-fn used(operation: &Operation) -> Vec<(i64, LeaseObservation<'_>)> {
+fn used(operation: &Operation) -> Vec<(i64, Sighting<'_>)> {
     let reply = operation.reply().filter(|_| operation.call.is_linearizable());
-    let mut signs = Vec::new();
+    let mut sightings = Vec::new();
     for step in reply.into_iter().flat_map(|reply| taken(&operation.call, reply).steps) {
         match step {
             Step::Put { put, .. } => {
                 let what = "attached a key to the lease";
-                signs.push((put.lease, LeaseObservation { operation, what }));
+                sightings.push((put.lease, Sighting { operation, what }));
             }
             Step::Range { range, reply } if range.revision == 0 => {
-                let sign =
-                    LeaseObservation { operation, what: "shows a key attached to the lease" };
-                signs.extend(reply.kvs.iter().map(|kv| (kv.lease, sign)));
+                let sighting = Sighting { operation, what: "shows a key attached to the lease" };
+                sightings.extend(reply.kvs.iter().map(|kv| (kv.lease, sighting)));
             }
             _ => {}
         }
     }
-    signs.retain(|(id, _)| *id != 0);
-    signs
+    sightings.retain(|(id, _)| *id != 0);
+    sightings
 }

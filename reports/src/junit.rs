@@ -2,24 +2,22 @@
 //! liveness violations, crashes, unmet expectations and undecided runs are failures; harness
 //! problems are errors.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use detsim_record::Verdict;
+use detsim_record::diagnosis;
 use detsim_record::words::seconds;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
+use crate::summary::by_scenario_and_world;
+
 /// All runs as one document. Times are CPU time.
 pub fn xml(runs: &[RunSummary]) -> String {
-    let mut suites: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
-    for run in runs {
-        suites.entry((&run.scenario, &run.world)).or_default().push(run);
-    }
     let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     let all: Vec<&RunSummary> = runs.iter().collect();
     let _ = writeln!(text, "<testsuites name=\"detsim\" {}>", counts(&all));
-    for ((scenario, world), runs) in &suites {
+    for ((scenario, world), runs) in &by_scenario_and_world(runs) {
         let name = attribute(scenario);
         let _ = writeln!(text, "  <testsuite name=\"{name}\" {}>", counts(runs));
         let tally = Tally::of(runs.iter().copied());
@@ -70,17 +68,17 @@ pub enum CaseResult {
 
 /// A test case that does not correspond to a single run.
 #[derive(Clone, Debug)]
-pub struct Case<'a> {
+pub struct Case {
     /// The group that CI servers list it in.
-    pub class: &'a str,
+    pub class: &'static str,
     /// The case's name.
-    pub name: &'a str,
+    pub name: String,
     /// Its result.
     pub state: CaseResult,
 }
 
 /// A document with one suite of `cases`.
-pub fn suite(name: &str, cases: &[Case<'_>], tally: &Tally) -> String {
+pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
     let count =
         |predicate: fn(&CaseResult) -> bool| cases.iter().filter(|it| predicate(&it.state)).count();
     let counts = format!(
@@ -117,15 +115,12 @@ pub fn suite(name: &str, cases: &[Case<'_>], tally: &Tally) -> String {
 }
 
 fn counts(runs: &[&RunSummary]) -> String {
-    let count = |of: &dyn Fn(Verdict) -> bool| runs.iter().filter(|run| of(run.verdict)).count();
-    let cpu_ns = runs.iter().map(|run| run.cpu_ns).sum();
+    let count = |name| runs.iter().filter(|run| element(run.verdict) == Some(name)).count();
+    let [failures, errors, skipped] = ["failure", "error", "skipped"].map(count);
+    let time = seconds(runs.iter().map(|run| run.cpu_ns).sum(), 3);
     format!(
-        "tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"{}\" time=\"{}\"",
-        runs.len(),
-        count(&|verdict| element(verdict) == Some("failure")),
-        count(&|verdict| element(verdict) == Some("error")),
-        count(&|verdict| element(verdict) == Some("skipped")),
-        seconds(cpu_ns, 3)
+        "tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" time=\"{time}\"",
+        runs.len()
     )
 }
 
@@ -159,21 +154,21 @@ fn case(text: &mut String, run: &RunSummary) {
         }
         Some(element) => {
             let kind = attribute(run.failure());
-            let mut body = run.explanation.clone();
-            body.extend(run.also.iter().map(|other| format!("\nalso {other}")));
+            let mut lines = vec![run.explanation.clone()];
+            lines.extend(run.also.iter().map(|other| format!("also {other}")));
             if !run.consequences.is_empty() {
-                let all = detsim_record::diagnosis::list(&run.consequences, usize::MAX);
-                body = format!("{body}\nconsequences: {all}");
+                lines.push(format!(
+                    "consequences: {}",
+                    diagnosis::list(&run.consequences, usize::MAX)
+                ));
             }
-            body = format!("{body}\n{}", run.command);
-            if let Some(html_report) = &run.html_report {
-                body = format!("{body}\n{html_report}");
-            }
+            lines.push(run.command.clone());
+            lines.extend(run.html_report.clone());
             let _ = writeln!(
                 text,
                 ">\n      <{element} type=\"{kind}\" message=\"{message}\">{}</{element}>\n    \
                  </testcase>",
-                content(&body)
+                content(&lines.join("\n"))
             );
         }
     }

@@ -16,4 +16,4 @@ pub mod summary;
 pub mod sweep;
 
 pub use maud::Markup;
-pub use render::table;
+use render::table::cells;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cells;
 use crate::render::html::grouped;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
 use detsim_record::{Obligations, RunRecord};
 
 /// A run's counts: `checker/rule` with those checked, and `checker/rule exemption` with those
@@ -88,8 +88,7 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
     let checked = rules.iter().map(|(_, it)| it.checked).sum();
     let exempted = rules.iter().flat_map(|(_, it)| it.exempted.values()).sum();
     let idle = rules.iter().filter(|(_, it)| it.checked == 0).count();
-    let mut table =
-        Table::new([Column::text("rule"), Column::number("checked"), Column::text("exempted")]);
+    let mut table = Table::new(["rule"]).numbers(["checked"]).texts(["exempted"]);
     for (rule, it) in &rules {
         let row = cells![Cell::from(*rule).class("name"), it.checked, it.exemptions()];
         table.row_with_class((it.checked == 0).then_some("never"), row);

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::cells;
-use crate::render::html::prose;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::html::{folded_list, list};
+use crate::render::table::{Cell, Table};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
-use detsim_record::words::seconds;
+use detsim_record::words::{counted, seconds};
 use detsim_results::nights::GENERATED;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::{Counted, HEADING, Tally, precautions, remarks};
@@ -23,52 +23,53 @@ pub enum Colours {
     Ansi,
 }
 
-/// Totals of a scenario's runs in one world.
-#[derive(Clone, Debug, Default)]
-struct Totals<'a> {
-    seeds: BTreeSet<u64>,
-    verdicts: BTreeMap<Verdict, u64>,
-    operations: u64,
-    simulated_ns: u64,
-    cpu_ns: u64,
-    /// Why runs without findings were skipped or undecided.
-    reasons: BTreeSet<&'a str>,
-    passed: Vec<&'a RunSummary>,
+/// Groups runs by their scenario and world, and keeps their order within each group.
+pub(crate) fn by_scenario_and_world(
+    runs: &[RunSummary],
+) -> BTreeMap<(&str, &str), Vec<&RunSummary>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for run in runs {
+        groups.entry((&*run.scenario, &*run.world)).or_default().push(run);
+    }
+    groups
 }
 
-impl<'a> Totals<'a> {
-    fn add(&mut self, run: &'a RunSummary) {
-        self.seeds.insert(run.seed);
-        *self.verdicts.entry(run.verdict).or_default() += 1;
-        self.operations += run.operations;
-        self.simulated_ns += run.simulated_ns;
-        self.cpu_ns += run.cpu_ns;
-        if run.signature.is_empty() && !run.explanation.is_empty() {
-            self.reasons.insert(&run.explanation);
+/// Sums over a group of runs.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub runs: u64,
+    /// The number of runs with each verdict.
+    pub by_verdict: BTreeMap<Verdict, u64>,
+    pub operations: u64,
+    pub simulated_ns: u64,
+    pub cpu_ns: u64,
+}
+
+impl Totals {
+    pub fn of<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> Totals {
+        let mut totals = Totals::default();
+        for run in runs {
+            totals.runs += 1;
+            *totals.by_verdict.entry(run.verdict).or_default() += 1;
+            totals.operations += run.operations;
+            totals.simulated_ns += run.simulated_ns;
+            totals.cpu_ns += run.cpu_ns;
         }
-        if run.verdict.is_green() {
-            self.passed.push(run);
-        }
+        totals
     }
 
-    fn runs(&self) -> u64 {
-        self.verdicts.values().sum()
+    pub fn worst(&self) -> Verdict {
+        self.by_verdict.last_key_value().map_or(Verdict::Skipped, |(verdict, _)| *verdict)
     }
 
-    fn worst(&self) -> Verdict {
-        self.verdicts.last_key_value().map_or(Verdict::Skipped, |(verdict, _)| *verdict)
-    }
-
-    /// `1..5`, or `3 in 1..5` if there are gaps.
-    fn seeds(&self) -> String {
-        let (Some(first), Some(last)) = (self.seeds.first(), self.seeds.last()) else {
-            return String::new();
-        };
-        match self.seeds.len() as u64 {
-            1 => first.to_string(),
-            count if last - first == count - 1 => format!("{first}..{last}"),
-            count => format!("{count} in {first}..{last}"),
-        }
+    /// Describes the verdicts, the worst first: `2 safety, 98 passed`, or `passed` if all are equal.
+    pub fn verdicts(&self) -> String {
+        let shown =
+            self.by_verdict.iter().rev().map(|(verdict, count)| match *count == self.runs {
+                true => verdict.name().to_owned(),
+                false => format!("{count} {}", verdict.name()),
+            });
+        Vec::from_iter(shown).join(", ")
     }
 
     fn cells(&self, [scenario, world, seeds]: [&str; 3], colours: Colours) -> [Cell; 8] {
@@ -77,8 +78,8 @@ impl<'a> Totals<'a> {
             scenario,
             world,
             seeds,
-            self.runs(),
-            Cell::from(verdicts(&self.verdicts)).colour(colour),
+            self.runs,
+            Cell::from(self.verdicts()).colour(colour),
             self.operations,
             seconds(self.simulated_ns, 1),
             seconds(self.cpu_ns, 2),
@@ -86,14 +87,15 @@ impl<'a> Totals<'a> {
     }
 }
 
-/// `passed`, or `2 safety, 98 passed` when they differ; the worst first.
-pub(crate) fn verdicts(counts: &BTreeMap<Verdict, u64>) -> String {
-    let runs: u64 = counts.values().sum();
-    let shown = counts.iter().rev().map(|(verdict, count)| match *count == runs {
-        true => verdict.name().to_owned(),
-        false => format!("{count} {}", verdict.name()),
-    });
-    shown.collect::<Vec<String>>().join(", ")
+/// Describes the seeds of some runs: `1..5`, or `3 in 1..5` if there are gaps.
+fn seeds(runs: &[&RunSummary]) -> String {
+    let seeds = BTreeSet::from_iter(runs.iter().map(|run| run.seed));
+    let (Some(first), Some(last)) = (seeds.first(), seeds.last()) else { return String::new() };
+    match seeds.len() as u64 {
+        1 => first.to_string(),
+        count if last - first == count - 1 => format!("{first}..{last}"),
+        count => format!("{count} in {first}..{last}"),
+    }
 }
 
 /// What the durations of runs are: `simulated`, or `elapsed` if any ran in real time.
@@ -139,8 +141,7 @@ pub fn table(runs: &[RunSummary], colours: Colours) -> String {
 /// The same, with a row for each directory if there are many scenarios. Not if one was skipped: its
 /// row has the reason.
 pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
-    let scenarios = BTreeSet::from_iter(runs.iter().map(|run| &run.scenario));
-    match scenarios.len() <= ROWS_MAX || runs.iter().any(RunSummary::was_skipped) {
+    match runs.iter().any(RunSummary::was_skipped) {
         true => table(runs, colours),
         false => renamed_table(&by_directory(runs), &Tally::of(runs), colours),
     }
@@ -148,33 +149,27 @@ pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
 
 /// The same for runs that were renamed to share rows. `tally` has their real names.
 pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> String {
-    let mut rows: BTreeMap<(&str, &str), Totals<'_>> = BTreeMap::new();
-    let mut all = Totals::default();
-    for run in runs {
-        rows.entry((&run.scenario, &run.world)).or_default().add(run);
-        all.add(run);
-    }
-    let mut table = Table::new([
-        Column::text("scenario"),
-        Column::text("world"),
-        Column::text("seeds"),
-        Column::number("runs"),
-        Column::text("verdict"),
-        Column::number("operations"),
-        Column::number(format!("{} s", clock(runs))),
-        Column::number("cpu s"),
-    ]);
-    for ((scenario, world), measurements) in &rows {
-        table.row(measurements.cells([scenario, world, &measurements.seeds()], colours));
-        measurements.reasons.iter().take(3).for_each(|reason| table.note(*reason));
-        for Counted { item, runs, seed, .. } in remarks(&measurements.passed) {
-            table.note(match measurements.runs() {
+    let mut table = Table::new(["scenario", "world", "seeds"])
+        .numbers(["runs"])
+        .texts(["verdict"])
+        .numbers(["operations", &format!("{} s", clock(runs)), "cpu s"]);
+    for ((scenario, world), mut runs) in by_scenario_and_world(runs) {
+        let totals = Totals::of(runs.iter().copied());
+        table.row(totals.cells([scenario, world, &seeds(&runs)], colours));
+        // The explanation of a run without findings says why it was skipped or undecided.
+        let explained =
+            runs.iter().filter(|run| run.signature.is_empty() && !run.explanation.is_empty());
+        let reasons = BTreeSet::from_iter(explained.map(|run| &run.explanation));
+        reasons.into_iter().take(3).for_each(|reason| table.note(reason));
+        runs.retain(|run| run.verdict.is_green());
+        for Counted { item, runs, seed, .. } in remarks(&runs) {
+            table.note(match totals.runs {
                 all if all == runs => format!("passed, but {item}"),
                 all => format!("passed, but {item} ({runs} of {all} runs, first seed {seed})"),
             });
         }
     }
-    table.row(all.cells(["all", "", ""], colours));
+    table.row(Totals::of(runs).cells(["all", "", ""], colours));
     tally.server_lines().into_iter().for_each(|line| table.note(line));
     let goals = detsim_results::run_summary::app_goals(runs);
     if !goals.is_empty() {
@@ -239,10 +234,7 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         let Some(first) = group.runs.first() else { continue };
         let scenarios: BTreeSet<&str> =
             group.runs.iter().map(|run| run.scenario.as_str()).collect();
-        let count = match group.runs.len() {
-            1 => "1 run".to_owned(),
-            count => format!("{count} runs"),
-        };
+        let count = counted(group.runs.len(), "runs");
         let of = match scenarios.len() {
             1 => first.scenario.clone(),
             count => format!("{count} scenarios"),
@@ -254,9 +246,9 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         }
         text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
         // Each scenario falls short for a reason of its own.
-        let mut told = BTreeSet::from([&first.scenario]);
+        let mut listed = BTreeSet::from([&first.scenario]);
         for run in
-            group.runs.iter().filter(|it| it.overruled.is_some() && told.insert(&it.scenario))
+            group.runs.iter().filter(|it| it.overruled.is_some() && listed.insert(&it.scenario))
         {
             let _ = writeln!(text, "  {}: {}", run.scenario, run.explanation);
         }
@@ -267,9 +259,8 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         let mut named = BTreeSet::new();
         for run in &group.runs {
             for other in run.also.iter().filter(|it| named.insert(*it)) {
-                let scenario = &run.scenario;
-                let seed = run.seed;
-                let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
+                let _ =
+                    writeln!(text, "  also {other}, in {} with seed {}", run.scenario, run.seed);
             }
         }
         if let Some(html_report) =
@@ -325,10 +316,8 @@ pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
     lines[0].insert_str(0, "runs: ");
     maud::html! { section {
         h2 { (HEADING) }
-        ul { @for line in lines { li { (prose(&line)) } } }
-        @if !limits.is_empty() {
-            details { summary { (LIMITS) } ul { @for line in limits { li { (prose(&line)) } } } }
-        }
+        (list(&lines))
+        (folded_list(LIMITS, &limits))
     } }
 }
 

@@ -16,7 +16,7 @@ use super::layout::{Layout, Part};
 use super::{answer, causes, interval, plots, show};
 use crate::cells;
 use crate::render::html::address;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
 
 /// Names the layout of the JSON export.
 const FORMAT: &str = "detsim bench 1";
@@ -35,7 +35,7 @@ pub struct Report {
 }
 
 /// B against A.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Comparison {
     /// The titles of A and B.
     titles: [String; 2],
@@ -54,9 +54,7 @@ impl Comparison {
         Comparison {
             titles: [a.title(), b.title()],
             changes: compare(a, b),
-            tolerance: None,
-            missing: Vec::new(),
-            in_zones: Vec::new(),
+            ..Comparison::default()
         }
     }
 
@@ -85,28 +83,32 @@ impl Comparison {
         }
     }
 
-    fn names(&self, is_meant: impl Fn(&Change) -> bool) -> Vec<String> {
-        self.changes.iter().filter(|it| is_meant(it)).map(|it| it.figure.name.to_owned()).collect()
+    fn names(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
+        self.changes
+            .iter()
+            .filter(|it| is_selected(it))
+            .map(|it| it.figure.name.to_owned())
+            .collect()
     }
 
-    fn names_in_zones(&self, is_meant: impl Fn(&Change) -> bool) -> Vec<String> {
+    fn names_in_zones(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
         self.in_zones
             .iter()
-            .filter(|(_, change)| is_meant(change))
+            .filter(|(_, change)| is_selected(change))
             .map(|(name, _)| name.clone())
             .collect()
     }
 
     fn regressions(&self) -> Vec<String> {
-        let is_meant = |change: &Change| {
+        let is_selected = |change: &Change| {
             self.tolerance.is_some_and(|tolerance| change.is_regression(tolerance))
         };
-        let overall = self.names(is_meant);
-        if overall.is_empty() { self.names_in_zones(is_meant) } else { overall }
+        let overall = self.names(is_selected);
+        if overall.is_empty() { self.names_in_zones(is_selected) } else { overall }
     }
 
     /// What looks like a regression in one zone, whose runs are too few to show it.
-    fn suspects(&self) -> Vec<String> {
+    fn possible_regressions(&self) -> Vec<String> {
         let Some(tolerance) = self.tolerance.filter(|_| self.regressions().is_empty()) else {
             return Vec::new();
         };
@@ -115,15 +117,15 @@ impl Comparison {
         })
     }
 
-    fn is_powerless(&self) -> bool {
+    fn has_too_few_runs(&self) -> bool {
         self.changes.iter().all(|it| it.difference == Difference::TooFewSamples)
     }
 
     /// What a baseline adds to the verdicts of the runs. A test that cannot fail does not pass.
     pub fn verdict(&self) -> Option<Verdict> {
-        let undecided = (self.tolerance.is_some() && self.is_powerless()
+        let undecided = (self.tolerance.is_some() && self.has_too_few_runs()
             || !self.missing.is_empty()
-            || !self.suspects().is_empty())
+            || !self.possible_regressions().is_empty())
         .then_some(Verdict::Undecided);
         (!self.regressions().is_empty()).then_some(Verdict::Unmet).or(undecided)
     }
@@ -136,7 +138,7 @@ impl Comparison {
         let tolerance = show(Unit::Share, 100.0 * self.tolerance.unwrap_or(0.0));
         let sentences = [
             sentence("B cannot be compared in", self.missing.clone()),
-            sentence("Only more seeds can tell whether B is worse in", self.suspects()),
+            sentence("Only more seeds can tell whether B is worse in", self.possible_regressions()),
             sentence("B is better in", self.names(|it| it.is_worse() == Some(false))),
             sentence("B is worse in", self.names(|it| it.is_worse() == Some(true))),
             sentence(
@@ -145,7 +147,7 @@ impl Comparison {
             ),
         ];
         match Vec::from_iter(sentences.into_iter().flatten()).join(" ") {
-            _ if self.is_powerless() => {
+            _ if self.has_too_few_runs() => {
                 "There are too few runs to show any difference: use 10 seeds on each side."
                     .to_owned()
             }
@@ -155,19 +157,24 @@ impl Comparison {
     }
 
     fn table(&self) -> Table {
-        let numbers = ["A", "95% interval", "B", "95% interval", "B/A"].map(Column::number);
-        let mut table = Table::new(
-            [Column::text("median")].into_iter().chain(numbers).chain([Column::text("")]),
-        );
+        let mut table = Table::new(["median"])
+            .numbers(["A", "95% interval", "B", "95% interval", "B/A"])
+            .texts([""]);
         for change in &self.changes {
             let [[a, a_reach], [b, b_reach]] =
                 change.estimates.map(|it| estimate_cells(&change.figure, &it));
-            let ratio =
-                Some(change.ratio()).filter(|it| it.is_normal() && change.is_worse().is_some());
-            let ratio = ratio.map_or_else(String::new, |it| format!("{it:.2}"));
-            let class = change
-                .is_worse()
-                .map_or("skipped", |is_worse| if is_worse { "unmet" } else { "passed" });
+            let is_worse = change.is_worse();
+            let ratio = change.ratio();
+            let ratio = if ratio.is_normal() && is_worse.is_some() {
+                format!("{ratio:.2}")
+            } else {
+                String::new()
+            };
+            let class = match is_worse {
+                Some(true) => "unmet",
+                Some(false) => "passed",
+                None => "skipped",
+            };
             table.row(cells![
                 change.figure.name,
                 a,
@@ -208,22 +215,20 @@ fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
 /// In how many runs each performance expectation held, and what was measured in the worst run that
 /// broke it.
 fn expectations(subject: &Subject) -> Table {
-    let mut table =
-        Table::new([Column::text("expectation"), Column::text("result"), Column::text("")]);
-    let all =
-        || subject.runs.iter().flat_map(|run| run.performance.iter().map(move |it| (run.seed, it)));
-    let mut names: Vec<&str> = Vec::new();
-    all().for_each(|(_, it)| {
-        names.extend((!names.contains(&&*it.expectation)).then_some(&*it.expectation))
-    });
-    for name in names {
-        let own: Vec<(u64, &PerformanceResult)> =
-            all().filter(|it| it.1.expectation == name).collect();
-        let (seed, shown) = own
-            .iter()
-            .min_by_key(|it| (it.1.holds, -it.1.badness))
-            .expect("it has its name from one");
-        let result = match own.iter().filter(|it| !it.1.holds).count() {
+    let mut table = Table::new(["expectation", "result", ""]);
+    let mut groups: Vec<Vec<(u64, &PerformanceResult)>> = Vec::new();
+    for run in &subject.runs {
+        for result in &run.performance {
+            match groups.iter_mut().find(|group| group[0].1.expectation == result.expectation) {
+                Some(group) => group.push((run.seed, result)),
+                None => groups.push(vec![(run.seed, result)]),
+            }
+        }
+    }
+    for own in groups {
+        let worst = own.iter().min_by_key(|(_, result)| (result.holds, -result.badness));
+        let (seed, shown) = worst.expect("no group is empty");
+        let result = match own.iter().filter(|(_, result)| !result.holds).count() {
             0 => Cell::from("held").class("verdict passed"),
             broken => {
                 Cell::from(format!("broken {broken} of {} times", own.len())).class("verdict unmet")
@@ -231,7 +236,7 @@ fn expectations(subject: &Subject) -> Table {
         };
         let measured = (!shown.holds).then(|| format!("seed {seed}: {}", shown.measured));
         // That is how a script forbids all errors.
-        let name = name.replace(" < 0%", " = 0");
+        let name = shown.expectation.replace(" < 0%", " = 0");
         table.row(cells![name, result, measured.unwrap_or_default()]);
     }
     table
@@ -249,21 +254,22 @@ pub(super) fn requests(subject: &Subject) -> Table {
         ("errors", "errors_percent", Unit::Share),
     ];
     let first = format!("median of {}", counted(subject.samples("all.count").len(), "runs"));
-    let columns = figures.map(|(name, ..)| Column::number(name));
-    let mut table = Table::new([Column::text(first)].into_iter().chain(columns));
+    let mut table = Table::new([first]).numbers(figures.map(|(name, ..)| name));
     let mut outages = Vec::new();
     for (index, (kind, requests)) in subject.requests.iter().enumerate() {
         // `write` and `all` may say nothing new.
-        if subject.requests[..index].iter().any(|it| it.1 == *requests) {
+        if subject.requests[..index].iter().any(|(_, earlier)| earlier == requests) {
             continue;
         }
         let medians = figures.map(|(_, key, unit)| {
             subject.median(&format!("{kind}.{key}")).map_or("-".to_owned(), |it| show(unit, it))
         });
-        table.row([Cell::from(*kind)].into_iter().chain(medians.map(Cell::from)));
-        outages.push((*kind, subject.samples(&format!("{kind}.outage_ns"))));
+        table.labelled_row(*kind, medians);
+        let samples = subject.samples(&format!("{kind}.outage_ns"));
+        if !samples.is_empty() {
+            outages.push((kind, samples));
+        }
     }
-    outages.retain(|(_, runs)| !runs.is_empty());
     if outages.iter().flat_map(|(_, runs)| runs).any(|nanos| *nanos > 0.0) {
         let shown = outages.iter().map(|(kind, runs)| format!("{kind} {}", longest_outage(runs)));
         table.note(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
@@ -286,29 +292,22 @@ fn alerts(subject: &Subject) -> Vec<String> {
     let scraped = Vec::from_iter(subject.runs.iter().filter_map(|run| run.alerts.as_ref()));
     let of_all = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
     let mut fired: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    scraped
-        .iter()
-        .copied()
-        .flatten()
-        .for_each(|it| fired.entry(it.name).or_default().push(it.at_seconds));
-    let sentence = |(name, times): (&&str, &Vec<u64>)| {
-        let minutes = times.iter().min().map_or(0, |it| it / 60);
-        format!(
-            "The alert {name} would fire after {minutes} min, if things stayed as they ended ({}).",
-            of_all(times.len())
-        )
-    };
-    let mut sentences: Vec<String> = fired.iter().map(sentence).collect();
+    for alert in scraped.iter().copied().flatten() {
+        fired.entry(alert.name).or_default().push(alert.at_seconds);
+    }
+    let mut sentences = Vec::new();
+    for (name, times) in fired {
+        let minutes = times.iter().min().map_or(0, |seconds| seconds / 60);
+        sentences.push(format!(
+    "The alert {name} would fire after {minutes} min if the run's final state persisted ({}).",
+    of_all(times.len())
+    ));
+    }
     let silent = Vec::from_iter(subject.runs.iter().filter(|run| run.has_silent_outage()));
-    if let Some(longest) = silent
-        .iter()
-        .filter_map(|run| run.outage)
-        .map(|outage| outage.lasts.as_nanos() as u64)
-        .max()
-    {
+    if let Some(longest) = silent.iter().filter_map(|run| Some(run.outage?.lasts)).max() {
         sentences.push(format!(
             "An outage of up to {} raised no alert ({}).",
-            show(Unit::Time, longest as f64),
+            show(Unit::Time, longest.as_nanos() as f64),
             of_all(silent.len())
         ));
     }
@@ -320,10 +319,8 @@ fn alerts(subject: &Subject) -> Vec<String> {
 
 /// A row for each figure of each run. A request that was not served has the value `inf`.
 pub fn csv(subjects: &[Subject]) -> String {
-    let mut table = Table::new(
-        ["scenario", "variant", "server", "world", "leader", "seed", "figure", "value"]
-            .map(Column::text),
-    );
+    let mut table =
+        Table::new(["scenario", "variant", "server", "world", "leader", "seed", "figure", "value"]);
     for Subject { scenario, variant, server, world, runs, .. } in subjects {
         for run in runs {
             for (figure, value) in &run.figures {
@@ -356,13 +353,10 @@ pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
     }
     let wrong = |why: String| format!("it was not written by `detsim bench --json`: {why}");
     let stored: Stored = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    (stored.format == FORMAT)
-        .then_some(stored.subjects)
-        .ok_or_else(|| wrong(format!("its format is `{}`", stored.format)))
-}
-
-fn estimate_json(estimate: &Estimate) -> Value {
-    json!({"median": estimate.median, "interval": estimate.interval, "is_confident": estimate.is_confident})
+    if stored.format != FORMAT {
+        return Err(wrong(format!("its format is `{}`", stored.format)));
+    }
+    Ok(stored.subjects)
 }
 
 impl Report {
@@ -402,7 +396,9 @@ impl Report {
                 @for subject in &self.subjects {
                     h3 {
                         (subject.title())
-                        @if let Some(html_report) = &subject.html_report { " · " a href=(address(html_report)) { "the first run in detail" } }
+                        @if let Some(path) = &subject.html_report {
+                            " · " a href=(address(path)) { "the first run in detail" }
+                        }
                     }
                     (plots::over_time(subject))
                 }
@@ -416,14 +412,14 @@ impl Report {
     pub fn json(&self) -> String {
         let of_subject = |subject: &Subject| {
             let median = |figure: &Figure| {
-                Some((figure.key.to_owned(), estimate_json(&subject.estimate(figure.key)?)))
+                Some((figure.key.to_owned(), json!(subject.estimate(figure.key)?)))
             };
             let mut value = json!(subject);
             value["medians"] = Map::from_iter(COMPARED.iter().filter_map(median)).into();
             value
         };
         let of_change = |change: &Change| {
-            let [a, b] = change.estimates.each_ref().map(estimate_json);
+            let [a, b] = change.estimates;
             json!({"figure": change.figure.key, "a": a, "b": b, "ratio": change.ratio(), "result": result(change)})
         };
         let of_comparison = |comparison: &Comparison| {

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use detsim_measure::benchmark::{Run, Subject, Unit, WRITTEN};
 use detsim_measure::resources::{PARTS, Utilization, listed};
 use detsim_measure::saturation::Saturation;
-use detsim_record::words::and;
 
 use super::show;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::Table;
 
 /// Zones whose means differ by less than this factor are equally good.
 const ALIKE: f64 = 1.1;
@@ -29,16 +28,18 @@ pub(super) fn zones(subject: &Subject) -> Table {
         ("all.achieved_per_s", "achieved", Unit::Rate),
     ];
     figures.retain(|(key, ..)| subject.median(key).is_some());
-    let columns = figures.iter().map(|(_, name, _)| Column::number(*name));
-    let mut table =
-        Table::new([Column::text("leader in"), Column::number("runs")].into_iter().chain(columns));
+    let mut table = Table::new(["leader in"])
+        .numbers(["runs"])
+        .numbers(figures.iter().map(|(_, name, _)| *name));
     let zones = subject.by_zone();
     for (zone, own) in zones.iter().filter(|_| zones.len() > 1) {
         let medians = figures.iter().map(|&(key, _, unit)| {
             own.median(key).map_or_else(String::new, |median| show(unit, median))
         });
-        let cells = [format!("zone {zone}"), own.runs.len().to_string()].into_iter().chain(medians);
-        table.row(cells.map(Cell::from));
+        table.labelled_row(
+            format!("zone {zone}"),
+            [own.runs.len().to_string()].into_iter().chain(medians),
+        );
     }
     table
 }
@@ -60,11 +61,9 @@ fn shares(subject: &Subject) -> Option<[f64; 4]> {
 
 /// A row with those percentages.
 pub(super) fn parts(subject: &Subject) -> Table {
-    let columns = PARTS.map(Column::number);
-    let mut table = Table::new([Column::text("parts of")].into_iter().chain(columns));
+    let mut table = Table::new(["parts of"]).numbers(PARTS);
     if let Some(shares) = shares(subject) {
-        let shares = shares.map(|share| show(Unit::Share, share));
-        table.row(["the median write".to_owned()].into_iter().chain(shares).map(Cell::from));
+        table.labelled_row("the median write", shares.map(|share| show(Unit::Share, share)));
     }
     table
 }
@@ -132,9 +131,7 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
         let found = match run.saturation {
             None => continue,
             Some(Saturation::Above(holds)) => {
-                let holds = rate(holds);
-                sentences
-                    .push(format!("A constant {holds} holds, so saturation is above the ramp."));
+                sentences.push(format!("A constant load of {} is sustained, so the saturation point is above the ramp.", rate(holds)));
                 continue;
             }
             Some(Saturation::Below(grows)) => {
@@ -148,9 +145,12 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
                 )
             }
         };
-        let zone = run.leader_zone.iter().map(|zone| format!("the leader in zone {zone}"));
-        let which = and(Vec::from_iter([format!("seed {}", run.seed)].into_iter().chain(zone)));
-        sentences.push(format!("With {which}, the cluster saturates {found}."));
+        let zone = run.leader_zone.as_ref().map(|zone| format!(" and the leader in zone {zone}"));
+        sentences.push(format!(
+            "With seed {}{}, the cluster saturates {found}.",
+            run.seed,
+            zone.unwrap_or_default()
+        ));
         sentences.push(limit(run));
     }
     sentences.dedup();

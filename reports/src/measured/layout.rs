@@ -6,7 +6,7 @@ use detsim_results::tally::Tally;
 use maud::{Markup, html};
 
 use super::STYLE;
-use crate::render::html::{COPY, command, document, prose, script};
+use crate::render::html::{COPY, command, document, prose, script, titled_list};
 use crate::render::table::Table;
 
 const TRUST: &str = "How far to trust this";
@@ -64,10 +64,7 @@ impl<'a> Layout<'a> {
                     p.sentence { (prose(&answer[0])) }
                     @for sentence in &answer[1..] { p.explanation { (prose(sentence)) } }
                 } }
-                @if !self.notes.is_empty() { section {
-                    h2 { (TRUST) }
-                    ul { @for note in &self.notes { li { (prose(note)) } } }
-                } }
+                (titled_list(TRUST, &self.notes))
                 (plots)
                 @for Part { heading, tables, .. } in self.with_tables() {
                     section.summary { h2 { (heading) } @for table in tables { (table) } }

@@ -14,7 +14,7 @@ use detsim_measure::statistics::Estimate;
 use detsim_record::words::measured;
 
 const STYLE: &str = concat!(
-    include_str!("../render/common.css"),
+    include_str!("../render/base.css"),
     include_str!("../render/verdict.css"),
     include_str!("../render/measured.css")
 );

@@ -113,14 +113,12 @@ fn steps(subject: &Subject) -> Vec<Interval> {
             Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
                 .map_or(0.0, |it| it.median)
         };
-        let p50 = median(|it| it.p50 as f64) as u64;
-        let p99 = median(|it| it.p99 as f64) as u64;
         Interval {
             at: 0,
-            offered: median(|it| it.offered),
-            achieved: median(|it| it.achieved),
-            p50,
-            p99,
+            offered: median(|step| step.offered),
+            achieved: median(|step| step.achieved),
+            p50: median(|step| step.p50 as f64) as u64,
+            p99: median(|step| step.p99 as f64) as u64,
         }
     };
     let whole =

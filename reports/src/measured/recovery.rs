@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_measure::Latencies;
 use detsim_record::{
-    Call, MemberIndex, Operation, Outcome, Processes, ResourceSample, RunRecord, Time, outages,
+    Call, MemberIndex, Operation, Processes, ResourceSample, RunRecord, Time, outages,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -116,7 +116,7 @@ pub fn cost(
 }
 
 fn succeeded(operation: &Operation) -> bool {
-    matches!(operation.outcome, Some(Outcome::Ok(_)))
+    operation.reply().is_some()
 }
 
 /// When members were killed, lost power or were asked to stop.

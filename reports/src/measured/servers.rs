@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::{STYLE, plots};
 use crate::cells;
 use crate::render::html::document;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
 
 /// What the cells of a table say besides a figure.
 const LEGEND: [&str; 3] = [
@@ -97,8 +97,7 @@ fn metrics() -> impl Iterator<Item = &'static Metric> {
 
 /// A table for `Load::add_rows`.
 fn detailed() -> Table {
-    let metrics = metrics().map(|metric| Column::number(metric.0));
-    Table::new([Column::text("")].into_iter().chain(metrics))
+    Table::new([""]).numbers(metrics().map(|(heading, ..)| *heading))
 }
 
 impl Load {
@@ -126,15 +125,13 @@ impl Load {
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }
 
-    fn section(&self, rows: &Table, servers: &[String]) -> Markup {
-        let pooled = |rounds: &Vec<Round>| {
-            let mut all = Latencies::default();
+    /// Percentile curves of the servers, each over all of its rounds.
+    fn curves(&self, servers: &[String]) -> Markup {
+        let mut pooled = vec![Latencies::default(); servers.len()];
+        for (all, rounds) in pooled.iter_mut().zip(&self.rounds) {
             rounds.iter().for_each(|round| all.add(&round.latencies));
-            all
-        };
-        let pooled = Vec::from_iter(self.rounds.iter().map(pooled));
-        let curves = plots::percentiles(&Vec::from_iter(servers.iter().cloned().zip(&pooled)));
-        html! { details { summary { (self.title()) } (rows) (curves) } }
+        }
+        plots::percentiles(&Vec::from_iter(servers.iter().cloned().zip(&pooled)))
     }
 }
 
@@ -148,32 +145,37 @@ impl Report {
         statistics::compare(&Vec::from_iter(samples.iter().map(|[a, b]| (&a[..], &b[..]))))
     }
 
-    /// The ratios of medians to the first server's, by server, load and metric.
-    fn ratios(&self) -> Vec<Vec<Vec<String>>> {
-        let of_server = |server: usize| {
-            let differences = self.differences(server);
-            let of_load = |(load, differences): (&Load, &[Difference])| {
-                let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
+    /// For each server, the ratios of its medians to those of the first server: for each load, one
+    /// ratio for each metric of `COMPARED`.
+    fn ratios(&self) -> Vec<Vec<String>> {
+        let of_server = |server| {
+            let cells = self
+                .loads
+                .iter()
+                .flat_map(|load| COMPARED.iter().map(move |metric| (load, metric)));
+            let ratios = cells.zip(self.differences(server)).map(|((load, metric), difference)| {
+                match difference {
                     Difference::TooFewSamples => "?".to_owned(),
                     Difference::NotShown => "~".to_owned(),
                     _ => format!(
                         "× {:.2}",
                         load.estimate(server, metric).median / load.estimate(0, metric).median
                     ),
-                };
-                COMPARED.iter().zip(differences).map(ratio).collect()
-            };
-            self.loads.iter().zip(differences.chunks(COMPARED.len())).map(of_load).collect()
+                }
+            });
+            ratios.collect()
         };
         (0..self.servers.len()).map(of_server).collect()
     }
 
     /// Adds a load's row for each server, each but the first followed by a row of ratios.
-    fn add_rows(&self, table: &mut Table, index: usize, ratios: &[Vec<Vec<String>>]) {
+    fn add_rows(&self, table: &mut Table, index: usize, ratios: &[Vec<String>]) {
         let load = &self.loads[index];
         for (server, name) in self.servers.iter().enumerate() {
-            let figures = metrics().map(|metric| load.figure(server, metric));
-            table.row([format!("  {name}")].into_iter().chain(figures).map(Cell::from));
+            table.labelled_row(
+                format!("  {name}"),
+                metrics().map(|metric| load.figure(server, metric)),
+            );
             let achieved = load.estimate(server, &COMPARED[0]).median;
             let share = SERVED_PERCENT_MIN as f64 / 100.0;
             if load.offered.is_some_and(|offered| achieved < share * offered as f64) {
@@ -181,8 +183,8 @@ impl Report {
             }
             if server > 0 {
                 let ratios =
-                    ratios[server][index].iter().cloned().chain(GENERATOR.map(|_| String::new()));
-                table.row(["  ratio".to_owned()].into_iter().chain(ratios).map(Cell::from));
+                    ratios[server][index * COMPARED.len()..].iter().take(COMPARED.len()).cloned();
+                table.labelled_row("  ratio", ratios.chain(GENERATOR.map(|_| String::new())));
             }
         }
     }
@@ -221,9 +223,8 @@ impl Report {
 
     /// The figures of every round.
     pub fn csv(&self) -> String {
-        let names = ["members", "load", "clients", "server", "round"];
-        let names = names.into_iter().chain(metrics().map(|metric| metric.1));
-        let mut table = Table::new(names.map(Column::text));
+        let mut table = Table::new(["members", "load", "clients", "server", "round"])
+            .texts(metrics().map(|(_, name, ..)| *name));
         for Load { members, name, clients, rounds, .. } in &self.loads {
             for (server, rounds) in self.servers.iter().zip(rounds) {
                 for (number, round) in (1_u64..).zip(rounds) {
@@ -237,25 +238,21 @@ impl Report {
     }
 
     /// A row for each load, with the servers side by side.
-    fn summary(&self, ratios: &[Vec<Vec<String>>]) -> Table {
+    fn summary(&self, ratios: &[Vec<String>]) -> Table {
         let servers = |metric| (0..self.servers.len()).map(move |server| (server, metric));
         let compared = || SUMMARY.into_iter().flat_map(servers);
-        let heading = |(server, metric): (usize, usize)| {
-            Column::number(format!("{} {}", self.servers[server], COMPARED[metric].0))
-        };
-        let which = [Column::text("load"), Column::number("members"), Column::number("clients")];
-        let mut table = Table::new(which.into_iter().chain(compared().map(heading)));
+        let headings = compared()
+            .map(|(server, metric)| format!("{} {}", self.servers[server], COMPARED[metric].0));
+        let mut table = Table::new(["load"]).numbers(["members", "clients"]).numbers(headings);
         for (index, load) in self.loads.iter().enumerate() {
-            let figure = |(server, metric): (usize, usize)| match (
-                server,
-                load.figure(server, &COMPARED[metric]),
-            ) {
-                (0, figure) => figure,
-                (_, figure) => format!("{figure} ({})", ratios[server][index][metric]),
-            };
+            let figures = compared().map(|(server, metric)| {
+                let figure = load.figure(server, &COMPARED[metric]);
+                let ratio = &ratios[server][index * COMPARED.len() + metric];
+                Cell::from(if server == 0 { figure } else { format!("{figure} ({ratio})") })
+            });
             let name = Cell::from(&load.name).class("name");
             let which = cells![name, u64::from(load.members), load.clients as u64];
-            table.row(which.into_iter().chain(compared().map(figure).map(Cell::from)));
+            table.row(which.into_iter().chain(figures));
         }
         table
     }
@@ -267,7 +264,7 @@ impl Report {
         let section = |(index, load): (usize, &Load)| {
             let mut rows = detailed();
             self.add_rows(&mut rows, index, &ratios);
-            load.section(&rows, &self.servers)
+            html! { details { summary { (load.title()) } (rows) (load.curves(&self.servers)) } }
         };
         let body = html! {
             header { h1 { (title) } p.command { code { (command) } } }

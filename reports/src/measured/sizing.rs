@@ -17,7 +17,7 @@ use super::layout::{Layout, Part};
 use super::recovery::{Recovery, cost, elections};
 use super::{answer, bench, interval, plots, rounded, show};
 use crate::cells;
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 
 /// The figures of a run without faults.
 const ELECTIONS: &str = "spurious_elections";
@@ -207,22 +207,18 @@ impl Report {
 
     /// The outages and the costs of a setting.
     fn table(&self, subject: &Subject) -> Table {
-        let numbers = ["runs", "median", "95% interval", "max"].map(Column::number);
-        let mut table = Table::new([Column::text("")].into_iter().chain(numbers));
-        let outages = self
-            .faults
-            .iter()
-            .flat_map(Fault::names)
-            .map(|it| (it, show_outage as fn(f64) -> String));
-        let costs =
-            COSTS.map(|it| (it.to_owned(), (|it| rounded(it).to_string()) as fn(f64) -> String));
-        for (name, show) in outages.chain(costs) {
+        let mut table = Table::new([""]).numbers(["runs", "median", "95% interval", "max"]);
+        for name in self.faults.iter().flat_map(Fault::names).chain(COSTS.map(str::to_owned)) {
+            let show = |value| match COSTS.contains(&name.as_str()) {
+                true => rounded(value).to_string(),
+                false => show_outage(value),
+            };
             let samples = subject.samples(&name);
             let Some(estimate) = Estimate::of(&samples) else { continue };
             let max = samples.iter().copied().fold(0.0, f64::max);
             let reach = interval(&estimate, &show);
             let reach = if estimate.is_confident { reach } else { "needs 6 runs".to_owned() };
-            table.row(cells![name, samples.len() as u64, show(estimate.median), reach, show(max)]);
+            table.row(cells![&name, samples.len() as u64, show(estimate.median), reach, show(max)]);
         }
         table.note(describe_elections(subject));
         table.note(LEGEND);

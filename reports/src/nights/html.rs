@@ -8,12 +8,14 @@ use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
 use super::news::{explanation, label, title};
-use super::trends::colour;
+use super::trends::{colour, largest};
 use crate::cells;
 use crate::measured::show;
-use crate::render::html::{COPY, address, command, document, measurements, prose, script};
+use crate::render::html::{
+    COPY, address, command, document, measurements, prose, script, titled_list,
+};
 use crate::render::plot::{Line, Plot, Point};
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 use crate::summary::tally_section;
 
 impl Report<'_> {
@@ -36,8 +38,8 @@ impl Report<'_> {
                     section { p { (how) } @for line in lines { (command(&line)) } }
                 }
                 @for history in &muted { (self.failure(history)) }
-                (list("What else has changed", &self.other_news()))
-                (list("Warnings", &[&self.warnings[..], &night.remarks].concat()))
+                (titled_list("What else has changed", &self.other_news()))
+                (titled_list("Warnings", &[&self.warnings[..], &night.remarks].concat()))
                 (self.plots())
                 (tally_section(&night.tally, &night.limits))
                 (self.tables())
@@ -61,7 +63,9 @@ impl Report<'_> {
             p.what { (prose(&self.status(history))) }
             (command(&failure.command))
             p {
-                @if let Some(html_report) = &failure.html_report { a href=(address(html_report)) { "Report of the run" } }
+                @if let Some(path) = &failure.html_report {
+                    a href=(address(path)) { "Report of the run" }
+                }
                 @if let Some(bundle) = &failure.bundle {
                     " · " a href=(address(bundle)) { "Bundle for another machine" }
                 }
@@ -71,7 +75,7 @@ impl Report<'_> {
 
     fn plots(&self) -> Markup {
         let nights = self.recent();
-        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failures.len() as f64)));
+        let failed = self.failure_counts();
         html! { section {
             h2 { "Trends" }
             p.nights { "Nights " @for (night, colour) in nights.iter().zip(self.colours()) {
@@ -95,8 +99,7 @@ impl Report<'_> {
     /// A plot of one value for each recent night, on an axis that begins at zero.
     fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
         let nights = self.recent();
-        let most =
-            values.iter().flatten().filter(|it| it.is_finite()).fold(0.0, |most, it| it.max(most));
+        let most = largest(values, 0.0);
         let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
         let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
             let value = value.filter(|it| it.is_finite())?;
@@ -126,19 +129,14 @@ impl Report<'_> {
     }
 
     fn tables(&self) -> Markup {
-        let text = Column::text;
-        let number = Column::number;
         let night = self.tonight();
-        let mut tests = Table::new([text("scenario"), number("runs")]);
+        let mut tests = Table::new(["scenario"]).numbers(["runs"]);
         night.tests.iter().for_each(|(test, runs)| tests.row(cells![test_title(test), *runs]));
-        let mut nights = Table::new([
-            number("night"),
-            text("verdict"),
-            number("runs"),
-            number("failures"),
-            number("CPU s"),
-            text("commit"),
-        ]);
+        let mut nights = Table::default()
+            .numbers(["night"])
+            .texts(["verdict"])
+            .numbers(["runs", "failures", "CPU s"])
+            .texts(["commit"]);
         for (night, colour) in self.recent().iter().zip(self.colours()).rev() {
             let cpu = seconds(night.cpu_ns, 0);
             nights.row(cells![
@@ -150,8 +148,7 @@ impl Report<'_> {
                 &night.commit
             ]);
         }
-        let mut failures =
-            Table::new([text("failure"), text("status"), number("nights"), number("runs")]);
+        let mut failures = Table::new(["failure", "status"]).numbers(["nights", "runs"]);
         for history in failure_histories(self.nights) {
             let nights = format!("{}..{}", history.first, history.last);
             failures.row(cells![title(&history), history.state.describe(), nights, history.runs]);
@@ -164,10 +161,4 @@ impl Report<'_> {
 
 fn class(colour: &str) -> &'static str {
     if colour == "green" { "passed" } else { "safety" }
-}
-
-fn list(heading: &str, items: &[String]) -> Markup {
-    html! { @if !items.is_empty() {
-        section { h2 { (heading) } ul { @for item in items { li { (prose(item)) } } } }
-    } }
 }

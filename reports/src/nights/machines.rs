@@ -43,11 +43,11 @@ impl Report<'_> {
             let message = history.failure.explanation.clone();
             let details = format!("{}\n{}", self.status(history), history.failure.command);
             let state = if history.is_red { Failed { message, details } } else { Skipped(details) };
-            cases.push(("failures", title(history), state));
+            cases.push(Case { class: "failures", name: title(history), state });
         }
         for fault in night.harness_faults() {
             let state = Failed { message: fault.to_owned(), details: String::new() };
-            cases.push(("failures", fault.to_owned(), state));
+            cases.push(Case { class: "failures", name: fault.to_owned(), state });
         }
         for (test, runs) in &night.tests {
             let state = match failures.iter().find(|it| it.is_red && it.failure.test == *test) {
@@ -55,11 +55,9 @@ impl Report<'_> {
                 None if *runs == 0 => Skipped("no run was done".to_owned()),
                 None => Passed,
             };
-            cases.push(("scenarios", test_title(test), state));
+            cases.push(Case { class: "scenarios", name: test_title(test), state });
         }
-        let cases =
-            cases.iter().map(|(class, name, state)| Case { class, name, state: state.clone() });
-        junit::suite("detsim nightly", &Vec::from_iter(cases), &night.tally)
+        junit::suite("detsim nightly", &cases, &night.tally)
     }
 
     /// GitHub Actions annotations, one per line.

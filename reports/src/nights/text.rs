@@ -7,9 +7,10 @@ use detsim_results::tally::HEADING;
 
 use super::Report;
 use super::news::{explanation, label, title};
+use super::trends::largest;
 use crate::cells;
 use crate::measured::show;
-use crate::render::table::{Column, Table, markdown_text};
+use crate::render::table::{Table, markdown_text};
 use crate::summary::{LIMITS, tally_lines};
 use crate::sweep::code;
 
@@ -117,18 +118,15 @@ impl Report<'_> {
         let skipped = self.recent().len().saturating_sub(WIDTH);
         let nights = &self.recent()[skipped..];
         let tonight = self.tonight();
-        let mut table = Table::new([
-            Column::text("trend"),
-            Column::text(format!("nights {}..{}", nights[0].number, tonight.number)),
-            Column::number("tonight"),
-        ]);
+        let range = format!("nights {}..{}", nights[0].number, tonight.number);
+        let mut table = Table::new(["trend", &range]).numbers(["tonight"]);
         let [green, red] = if format == Format::Markdown { ['🟩', '🟥'] } else { ['.', 'X'] };
         let colours = &self.colours()[skipped..];
         let marks: String =
             colours.iter().map(|it| if *it == "green" { green } else { red }).collect();
         table.row(cells!["verdict", marks, colours[colours.len() - 1]]);
-        let failed = Vec::from_iter(nights.iter().map(|night| Some(night.failures.len() as f64)));
-        table.row(cells!["failures", sparkline(&failed), tonight.failures.len() as u64]);
+        let failed = sparkline(&self.failure_counts()[skipped..]);
+        table.row(cells!["failures", failed, tonight.failures.len() as u64]);
         for test in tonight.measured.keys() {
             table.heading(test_title(test));
             for series in self.series(test).iter().filter(|it| it.figure.unit == Unit::Time) {
@@ -148,8 +146,7 @@ impl Report<'_> {
 /// A bar for each value, and a gap where there is none. Only zero gets the lowest.
 fn sparkline(values: &[Option<f64>]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-    let most =
-        values.iter().flatten().filter(|it| it.is_finite()).fold(1.0, |most, it| it.max(most));
+    let most = largest(values, 1.0);
     let bar = |value: f64| BARS[(7.0 * value / most).ceil().min(7.0) as usize];
     values.iter().map(|value| value.map_or(' ', bar)).collect()
 }

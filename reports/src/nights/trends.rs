@@ -36,7 +36,17 @@ pub(super) fn colour(nights: &[Night]) -> &'static str {
     if verdict(nights) == Verdict::Passed { "green" } else { "red" }
 }
 
+/// The largest finite value of a series, or `floor` if that is larger.
+pub(super) fn largest(values: &[Option<f64>], floor: f64) -> f64 {
+    values.iter().flatten().copied().filter(|value| value.is_finite()).fold(floor, f64::max)
+}
+
 impl<'a> Report<'a> {
+    /// The number of failures in each recent nightly run.
+    pub(super) fn failure_counts(&self) -> Vec<Option<f64>> {
+        self.recent().iter().map(|night| Some(night.failures.len() as f64)).collect()
+    }
+
     /// The nights that trends show.
     pub(super) fn recent(&self) -> &'a [Night] {
         &self.nights[self.nights.len().saturating_sub(NIGHTS_MAX)..]

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use crate::cells;
 use crate::render::html::measurements;
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 use detsim_record::Imported;
 use detsim_record::words::counted;
 
@@ -49,13 +49,18 @@ impl Content {
         let mut live: BTreeMap<&[u8], usize> = BTreeMap::new();
         // A revision bump leaves a row without a key.
         for change in imported.changes.iter().filter(|change| !change.kv.key.is_empty()) {
-            live.remove(&*change.kv.key.0);
-            live.extend((!change.is_delete).then(|| (&*change.kv.key.0, change.kv.value.0.len())));
+            let key = &*change.kv.key.0;
+            if change.is_delete {
+                live.remove(key);
+            } else {
+                live.insert(key, change.kv.value.0.len());
+            }
         }
         let mut prefixes: BTreeMap<&[u8], (u64, u64)> = BTreeMap::new();
         for (key, value_bytes) in &live {
             let (keys, bytes) = prefixes.entry(prefix(key)).or_default();
-            (*keys, *bytes) = (*keys + 1, *bytes + *value_bytes as u64);
+            *keys += 1;
+            *bytes += *value_bytes as u64;
         }
         let mut prefixes = Vec::from_iter(prefixes);
         prefixes.sort_by_key(|(_, (keys, _))| std::cmp::Reverse(*keys));
@@ -72,11 +77,7 @@ impl Content {
     }
 
     pub(super) fn section(&self) -> Markup {
-        let mut table = Table::new([
-            Column::text("prefix"),
-            Column::number("live keys"),
-            Column::number("bytes of values"),
-        ]);
+        let mut table = Table::new(["prefix"]).numbers(["live keys", "bytes of values"]);
         for (prefix, (keys, bytes)) in &self.prefixes {
             table.row(cells![
                 if prefix.is_empty() { "(none)" } else { prefix.as_str() },

@@ -5,27 +5,13 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use super::{Decision, Outcome, Report, Row};
-use crate::render::html::{address, document, measurements};
+use crate::render::html::{address, document, folded_list, measurements, prose};
 
 const STYLE: &str = concat!(
-    include_str!("../render/common.css"),
+    include_str!("../render/base.css"),
     include_str!("../sweep/sweep.css"),
     include_str!("rehearsal.css")
 );
-
-/// A sentence, with what it has between backticks as code.
-fn prose(sentence: &str) -> Markup {
-    html! { @for (index, part) in sentence.split('`').enumerate() {
-        @if index % 2 == 1 { code { (part) } } @else { (part) }
-    } }
-}
-
-fn folded(heading: &str, lines: &[String]) -> Markup {
-    html! { @if !lines.is_empty() { details {
-        summary { (heading) }
-        ul { @for line in lines { li { (prose(line)) } } }
-    } } }
-}
 
 fn decision(decision: &Decision) -> Markup {
     html! { li {
@@ -34,7 +20,7 @@ fn decision(decision: &Decision) -> Markup {
             " " (prose(&decision.heading()))
         }
         dl {
-            @for (kind, line) in decision.lines() { dt { (kind) } dd { (prose(line)) } }
+            @for (kind, line) in decision.lines() { dt { (kind) } dd { (prose(&line.to_string())) } }
             dt { "steps" } dd { (decision.steps.join(", ")) }
         }
     } }
@@ -155,7 +141,7 @@ impl Report {
     /// The self-contained report.
     pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
-        let worst = self.rows.iter().map(|row| row.outcome).max().unwrap_or_default();
+        let worst = self.worst();
         let body = html! {
             header {
                 h1 { (title) }
@@ -174,8 +160,8 @@ impl Report {
                     details { summary { "Steps that passed or were skipped" } (self.steps(false)) }
                 }
                 (self.cluster.section())
-                (folded("How the simulated cluster differs from yours", &self.changes))
-                (folded("Files that were read", &self.read))
+                (folded_list("How the simulated cluster differs from yours", &self.changes))
+                (folded_list("Files that were read", &self.read))
                 (crate::summary::tally_section(&self.tally, &[]))
                 @if let Some(backup) = &self.backup { (backup.section()) }
             }

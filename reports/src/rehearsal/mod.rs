@@ -9,7 +9,7 @@ mod text;
 use std::time::Duration;
 
 use detsim_record::words::{counted, seconds};
-use detsim_record::{Outage, OutageSummary};
+use detsim_record::{Located, Outage, OutageSummary};
 use detsim_results::tally::Tally;
 use serde::Serialize;
 use serde_json::{Map, json};
@@ -61,15 +61,15 @@ pub struct Decision {
     /// Without it, acknowledged writes were lost.
     pub loses_data: bool,
     /// Why it is needed.
-    pub reasons: Vec<String>,
+    pub reasons: Vec<Located>,
     /// The steps that show it.
     pub steps: Vec<&'static str>,
     /// Its changes that are in the patch.
-    pub patched: Vec<String>,
+    pub patched: Vec<Located>,
     /// Those that are not.
-    pub by_hand: Vec<String>,
+    pub by_hand: Vec<Located>,
     /// What an operator must do besides.
-    pub procedure: Vec<String>,
+    pub procedure: Vec<Located>,
     /// It showed only after other changes were made.
     pub follows_patch: bool,
     /// It did not show in the last rehearsal with the changes.
@@ -82,7 +82,7 @@ impl Decision {
     }
 
     /// Its lines below the title, each with a word for its kind.
-    fn lines(&self) -> Vec<(&'static str, &str)> {
+    fn lines(&self) -> Vec<(&'static str, Located)> {
         let kinds = [
             ("why", &self.reasons),
             ("patch", &self.patched),
@@ -90,11 +90,14 @@ impl Decision {
             ("note", &self.procedure),
         ];
         let mut all = Vec::from_iter(
-            kinds.iter().flat_map(|(kind, lines)| lines.iter().map(|line| (*kind, &**line))),
+            kinds.iter().flat_map(|(kind, lines)| lines.iter().map(|line| (*kind, line.clone()))),
         );
-        all.extend(
-            self.follows_patch.then_some(("note", "This showed only with the other changes.")),
-        );
+        if self.follows_patch {
+            all.push((
+                "note",
+                "This problem appeared only after the other changes were applied.".into(),
+            ));
+        }
         all
     }
 
@@ -127,13 +130,6 @@ pub struct Unseen {
     pub what: String,
     /// How the operator can check it, in sentences.
     pub check: String,
-}
-
-impl Unseen {
-    /// What it is, without its place.
-    pub fn subject(&self) -> &str {
-        self.what.split_once(": ").map_or(&self.what, |(_, rest)| rest)
-    }
 }
 
 /// The advised changes to the user's files.
@@ -318,9 +314,14 @@ impl Report {
         format!("steps: {}", count(&self.rows))
     }
 
-    /// The sentences with which each form of the report begins.
+    /// The worst outcome among the steps.
+    fn worst(&self) -> Outcome {
+        self.rows.iter().map(|row| row.outcome).max().unwrap_or_default()
+    }
+
+    /// The overall result in one or two sentences. Every format of the report begins with it.
     pub fn answer(&self) -> String {
-        let worst = self.rows.iter().map(|row| row.outcome).max().unwrap_or_default();
+        let worst = self.worst();
         let losses = self.decisions.iter().filter(|it| it.loses_data).count();
         let risk = if losses > 0 { " The cluster can lose acknowledged writes." } else { "" };
         match &self.rollout {
@@ -425,7 +426,7 @@ impl Report {
                 Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
                 _ => CaseResult::Failed { message, details },
             };
-            Case { class: "rehearsal", name: row.name, state }
+            Case { class: "rehearsal", name: row.name.to_owned(), state }
         };
         junit::suite(&self.subject, &self.rows.iter().map(case).collect::<Vec<_>>(), &self.tally)
     }

@@ -1,6 +1,8 @@
 //! A rehearsal in a terminal. What does not fit on one screen is left to the HTML report.
 
-use super::{Outcome, Report};
+use detsim_record::Located;
+
+use super::{Decision, Outcome, Report};
 
 /// With the line about the cluster and the path of the report, that makes 25.
 const LINES_MAX: usize = 23;
@@ -26,24 +28,7 @@ impl Report {
             let heading = format!("{number}. [{}] {}", decision.label(), decision.heading());
             lines.push((Rank::Action, heading));
             let mut previous = "";
-            let mut all = decision.lines();
-            // The files of several members usually need the same.
-            let subject = |line: &str| {
-                line.split_once(": ").map(|(place, rest)| (place.contains(':'), rest.to_owned()))
-            };
-            let is_same = |one: &str, other: &str| {
-                subject(one).is_some_and(|it| it.0) && subject(one) == subject(other)
-            };
-            while let Some(&(kind, first)) = all.first() {
-                let line = match all
-                    .extract_if(.., |other| {
-                        *other == (kind, first) || other.0 == kind && is_same(first, other.1)
-                    })
-                    .count()
-                {
-                    1 => first.to_owned(),
-                    count => first.replacen(": ", &format!(" and {} more: ", count - 1), 1),
-                };
+            for (kind, line) in merged_lines(decision) {
                 let rank = match kind {
                     "why" if previous == kind => Rank::Aside,
                     "patch" => Rank::Detail,
@@ -99,7 +84,26 @@ impl Report {
     }
 }
 
-/// The lines that matter most, in their order.
+/// A decision's lines with their labels. The files of several members usually need the same
+/// change, so lines that differ only in their place become one: `a.service:3 and 2 more: ...`.
+fn merged_lines(decision: &Decision) -> Vec<(&'static str, String)> {
+    let mut all = decision.lines();
+    let mut merged = Vec::new();
+    while !all.is_empty() {
+        let (kind, first) = all.remove(0);
+        let Located { file, line, text } = &first;
+        let alike = all.extract_if(.., |(other_kind, other)| {
+            *other_kind == kind && other.text == *text && *line > 0 && other.line > 0
+        });
+        merged.push(match alike.count() {
+            0 => (kind, first.to_string()),
+            more => (kind, format!("{file}:{line} and {more} more: {text}")),
+        });
+    }
+    merged
+}
+
+/// Drops the least important lines until the rest fit on one screen, and keeps their order.
 fn fitted(mut lines: Vec<(Rank, String)>) -> Vec<String> {
     let total = lines.len();
     while total > LINES_MAX && lines.len() >= LINES_MAX {

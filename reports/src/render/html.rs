@@ -17,7 +17,7 @@ pub const COPY: &str = include_str!("copy.js");
 /// A self-contained HTML document. Its content security policy forbids external resources. Control
 /// and invisible characters are shown as code points.
 pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
-    let html_report = html! {
+    let markup = html! {
         (DOCTYPE)
         html lang="en" {
             head {
@@ -32,7 +32,7 @@ pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
         }
         "\n"
     };
-    replace_hidden(&html_report.0, |code| format!("\\u{{{code:x}}}"))
+    replace_hidden(&markup.0, |code| format!("\\u{{{code:x}}}"))
 }
 
 /// One `script` element in which `sources` share a scope.
@@ -56,13 +56,13 @@ pub fn unescape(escaped: &str) -> String {
 
 /// Replaces control characters, noncharacters, and characters that reorder or hide the text around
 /// them. All are in the Basic Multilingual Plane.
-fn replace_hidden(text: &str, phase: fn(u32) -> String) -> String {
+fn replace_hidden(text: &str, escape: fn(u32) -> String) -> String {
     let mut visible = String::with_capacity(text.len());
     for character in text.chars() {
         match u32::from(character) {
             code @ (0..=0x08 | 0x0b..=0x1f | 0x7f..=0x9f)
             | code @ (0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
-            | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&phase(code)),
+            | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&escape(code)),
             _ => visible.push(character),
         }
     }
@@ -94,7 +94,22 @@ pub fn prose(text: &str) -> Markup {
     } }
 }
 
-/// A command with a button that copies it. The report needs the script [`COPY`].
+/// A bulleted list of sentences.
+pub fn list(items: &[String]) -> Markup {
+    html! { ul { @for item in items { li { (prose(item)) } } } }
+}
+
+/// A section with a heading and a list. It is empty if there are no items.
+pub fn titled_list(heading: &str, items: &[String]) -> Markup {
+    html! { @if !items.is_empty() { section { h2 { (heading) } (list(items)) } } }
+}
+
+/// A list that is collapsed until the reader opens it. It is empty if there are no items.
+pub fn folded_list(heading: &str, items: &[String]) -> Markup {
+    html! { @if !items.is_empty() { details { summary { (heading) } (list(items)) } } }
+}
+
+/// A shell command with a button that copies it. The report must include the script [`COPY`].
 pub fn command(text: &str) -> Markup {
     html! { p.command { code { (text) } button type="button" { "copy" } } }
 }

@@ -2,4 +2,4 @@
 
 pub(super) mod html;
 pub(super) mod plot;
-pub mod table;
+pub(super) mod table;

@@ -47,8 +47,8 @@ pub struct Point {
 impl Plot<'_> {
     /// Renders the plot and its legend. A label that would overprint the one before is left out.
     pub fn svg(&self) -> Markup {
-        let named = self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty());
-        let named: Vec<(usize, &Line)> = named.collect();
+        let named =
+            Vec::from_iter(self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty()));
         let x_labels = self.x_labels.iter().map(|(position, label)| {
             let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
             (x(*position).min(SIZE.0 - half), half + 3.0, label)
@@ -127,7 +127,7 @@ fn colour(line: usize) -> String {
     format!("c{}", line % COLOURS)
 }
 
-/// The number of line colours in `common.css`.
+/// The number of line colours in `base.css`.
 const COLOURS: usize = 6;
 
 fn x(position: f64) -> f64 {

@@ -3,14 +3,12 @@
 //! A cell is plain text, which each renderer escapes in its own way. Links, classes and tooltips
 //! appear only in HTML, colours only in text.
 
-use std::borrow::Cow;
-
 use maud::{Markup, Render, html};
 
 use crate::render::html::{address, grouped, prose};
 
 /// Columns with headings, and rows with one cell for each column.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Row>,
@@ -18,15 +16,10 @@ pub struct Table {
 
 /// A column's heading and alignment.
 #[derive(Clone, Debug)]
-pub struct Column {
+struct Column {
     heading: String,
-    align: Align,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Align {
-    Left,
-    Right,
+    /// Numbers are aligned to the right, and never wrap.
+    is_numeric: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -47,31 +40,51 @@ pub struct Cell {
 }
 
 /// The cells of a row, from values of different types: `cells!["put", 3_u64]`.
-#[macro_export]
 macro_rules! cells {
-    ($($value:expr),* $(,)?) => { [$($crate::table::Cell::from($value)),*] };
+    ($($value:expr),* $(,)?) => { [$($crate::render::table::Cell::from($value)),*] };
 }
+pub(crate) use cells;
 
 impl Column {
-    /// A left-aligned column.
-    pub fn text(heading: impl Into<String>) -> Column {
-        Column { heading: heading.into(), align: Align::Left }
-    }
-
-    /// A right-aligned column, whose cells never wrap.
-    pub fn number(heading: impl Into<String>) -> Column {
-        Column { heading: heading.into(), align: Align::Right }
-    }
-
     fn class(&self) -> Option<&'static str> {
-        (self.align == Align::Right).then_some("n")
+        self.is_numeric.then_some("n")
     }
 }
 
 impl Table {
-    /// A table without rows.
-    pub fn new(columns: impl IntoIterator<Item = Column>) -> Table {
-        Table { columns: columns.into_iter().collect(), rows: Vec::new() }
+    /// A table that starts with these left-aligned columns.
+    pub fn new(headings: impl IntoIterator<Item: Into<String>>) -> Table {
+        Table::default().texts(headings)
+    }
+
+    /// Appends left-aligned columns.
+    pub fn texts(self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
+        self.with_columns(headings, false)
+    }
+
+    /// Appends right-aligned columns.
+    pub fn numbers(self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
+        self.with_columns(headings, true)
+    }
+
+    fn with_columns(
+        mut self,
+        headings: impl IntoIterator<Item: Into<String>>,
+        is_numeric: bool,
+    ) -> Table {
+        self.columns.extend(
+            headings.into_iter().map(|heading| Column { heading: heading.into(), is_numeric }),
+        );
+        self
+    }
+
+    /// Adds a row that consists of a label and values.
+    pub fn labelled_row(
+        &mut self,
+        label: impl Into<Cell>,
+        values: impl IntoIterator<Item: Into<Cell>>,
+    ) {
+        self.row([label.into()].into_iter().chain(values.into_iter().map(Into::into)));
     }
 
     /// Adds a row. Panics unless it has one cell for each column.
@@ -105,7 +118,12 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// For a terminal: columns two spaces apart, a line for each row.
+    /// An HTML section with a heading, an explanation and this table. It is empty if the table is.
+    pub fn section(&self, heading: &str, explanation: &str) -> Markup {
+        html! { @if !self.is_empty() { section { h2 { (heading) } p.rest { (explanation) } (self) } } }
+    }
+
+    /// Renders the table for a terminal, with two spaces between columns.
     pub fn text(&self) -> String {
         let headings = self.headings();
         let mut widths = vec![0; self.columns.len()];
@@ -116,7 +134,8 @@ impl Table {
         }
         let line = |cells: &[Cell]| {
             let cells = cells.iter().zip(&self.columns).zip(&widths);
-            let padded = cells.map(|((cell, column), width)| cell.padded(column.align, *width));
+            let padded =
+                cells.map(|((cell, column), width)| cell.padded(column.is_numeric, *width));
             format!("{}\n", padded.collect::<Vec<_>>().join("  ").trim_end())
         };
         let rows = self.rows.iter().map(|row| match row {
@@ -133,28 +152,24 @@ impl Table {
             let cells: Vec<String> = cells.iter().map(|it| markdown_text(&it.text)).collect();
             format!("| {} |\n", cells.join(" | "))
         };
-        let rule = self.columns.iter().map(|column| match column.align {
-            Align::Left => "---|",
-            Align::Right => "--:|",
-        });
+        let rule =
+            self.columns.iter().map(|column| if column.is_numeric { "--:|" } else { "---|" });
         let rows = self.rows.iter().map(|row| match row {
             Row::Cells { cells, .. } => line(cells),
             Row::Heading(text) => format!("| **{}** |\n", markdown_text(text)),
             Row::Note(text) => format!("| {} |\n", markdown_text(text)),
         });
-        let rule: String = rule.collect();
-        let rows: String = rows.collect();
-        format!("{}|{rule}\n{rows}", line(&self.headings()))
+        format!(
+            "{}|{}\n{}",
+            line(&self.headings()),
+            String::from_iter(rule),
+            String::from_iter(rows)
+        )
     }
 
     /// CSV, quoted as in RFC 4180: the headings, then the rows.
     pub fn csv(&self) -> String {
-        csv_line(&self.headings()) + &self.csv_rows()
-    }
-
-    /// CSV without the headings, for a file that is written in parts.
-    pub fn csv_rows(&self) -> String {
-        self.cells().map(csv_line).collect()
+        csv_line(&self.headings()) + &String::from_iter(self.cells().map(csv_line))
     }
 
     fn headings(&self) -> Vec<Cell> {
@@ -238,11 +253,9 @@ impl Cell {
         html! { td class=[class] title=[&self.tooltip] { (self.content()) } }
     }
 
-    fn padded(&self, align: Align, width: usize) -> String {
-        let padded = match align {
-            Align::Left => format!("{:width$}", self.text),
-            Align::Right => format!("{:>width$}", self.text),
-        };
+    fn padded(&self, is_numeric: bool, width: usize) -> String {
+        let text = &self.text;
+        let padded = if is_numeric { format!("{text:>width$}") } else { format!("{text:width$}") };
         match self.colour {
             Some(colour) => format!("\u{1b}[{colour}m{padded}\u{1b}[0m"),
             None => padded,
@@ -287,15 +300,11 @@ pub(crate) fn markdown_text(text: &str) -> String {
 }
 
 fn csv_line(cells: &[Cell]) -> String {
-    let fields: Vec<Cow<'_, str>> = cells.iter().map(|cell| csv_field(&cell.text)).collect();
-    fields.join(",") + "\n"
-}
-
-fn csv_field(text: &str) -> Cow<'_, str> {
-    if text.contains([',', '"', '\n', '\r']) {
-        return Cow::Owned(format!("\"{}\"", text.replace('"', "\"\"")));
-    }
-    Cow::Borrowed(text)
+    let field = |Cell { text, .. }: &Cell| match text.contains([',', '"', '\n', '\r']) {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text.clone(),
+    };
+    Vec::from_iter(cells.iter().map(field)).join(",") + "\n"
 }
 
 #[cfg(test)]
@@ -303,7 +312,7 @@ mod tests {
     use super::*;
 
     fn table() -> Table {
-        let mut table = Table::new([Column::text("call"), Column::number("count")]);
+        let mut table = Table::new(["call"]).numbers(["count"]);
         table.heading("writes");
         table.row(cells![Cell::from("<a|b>, \"c\"").link(Some("x y.html")), 12_345_u64]);
         table.note("µs & more");

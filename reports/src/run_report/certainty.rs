@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::sections::event;
 use crate::cells;
 use crate::render::plot::{Line, Plot, Point};
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 use crate::story::{Story, certainty};
 use detsim_record::words::seconds;
 use detsim_record::{Certainty, RunRecord};
@@ -49,9 +49,7 @@ fn plot(found: &Certainty) -> Markup {
     Plot {
         label: "share of reruns that fail, by time of reseeding",
         x_labels: quarters.map(|at| (position(at), format!("{} s", seconds(at, 1)))).collect(),
-        y_labels: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
-            .map(|(position, label)| (position, label.to_owned()))
-            .to_vec(),
+        y_labels: vec![(0.0, "0 %".into()), (0.5, "50 %".into()), (1.0, "100 %".into())],
         lines: vec![Line { name: String::new(), points: points.collect() }],
         marked: found.decided.map(|(from, to)| (position(from), position(to))),
         events: Vec::new(),
@@ -61,8 +59,7 @@ fn plot(found: &Certainty) -> Markup {
 
 fn kinds(found: &Certainty) -> Markup {
     let Some((_, first)) = found.kinds.first() else { return Markup::default() };
-    let mut table =
-        Table::new([Column::text("source"), Column::number("same failure"), Column::text("")]);
+    let mut table = Table::new(["source"]).numbers(["same failure"]).texts([""]);
     for (kind, odds) in &found.kinds {
         table.row(cells![kind, certainty::share(*odds), certainty::meaning(kind)]);
     }

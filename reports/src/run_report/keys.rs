@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::observed;
+use crate::story::cited;
 use detsim_record::{
     Blob, Body, Call, Command, OpId, Operation, Outcome, RunRecord, Txn, TxnOp, TxnOpReply,
     TxnReply,
@@ -53,7 +54,7 @@ struct Entry {
 type Rows = BTreeMap<Blob, BTreeMap<(u64, i64, Option<Blob>), Write>>;
 
 /// Histories of all keys that a run touched.
-pub fn keys(run: &RunRecord, proving: &BTreeSet<OpId>) -> Keys {
+pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     let entries = entries(run);
     let seen = observed::all(&run.history);
     let mut rows = Rows::new();
@@ -64,7 +65,7 @@ pub fn keys(run: &RunRecord, proving: &BTreeSet<OpId>) -> Keys {
         let at = (seen.cluster, seen.revision, seen.value.cloned());
         let row = rows.entry(seen.key.clone()).or_default().entry(at).or_default();
         row.seen += 1;
-        if row.readers.len() < READERS_MAX || proving.contains(&seen.by) {
+        if row.readers.len() < READERS_MAX || cited_ids.contains(&seen.by) {
             row.readers.push(seen.by);
         }
     }
@@ -89,8 +90,8 @@ pub fn keys(run: &RunRecord, proving: &BTreeSet<OpId>) -> Keys {
     }
     never_seen(&mut keys, doubtful);
     // List the keys that a finding involves even if they were never written.
-    let proof = proving.iter().filter_map(|op| run.history.operations.get(op.0 as usize));
-    for key in proof.flat_map(|operation| observed::touched(operation, usize::MAX)) {
+    for key in cited(run, cited_ids).flat_map(|operation| observed::touched(operation, usize::MAX))
+    {
         keys.entry(key.clone()).or_default();
     }
     keys
@@ -115,10 +116,7 @@ fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
             Command::Client(Call::LeaseRevoke { id }) => format!("lease {id} was revoked"),
             _ => String::new(),
         };
-        let index = committed.index;
-        let term = committed.term;
-        let op = committed.op;
-        let entry = Entry { index, term, op, by };
+        let entry = Entry { index: committed.index, term: committed.term, op: committed.op, by };
         entries.entry((committed.cluster, *revision)).or_insert(entry);
     }
     entries
@@ -145,7 +143,7 @@ fn written(txn: &Txn, reply: &TxnReply, writes: &mut Vec<(Blob, Option<Blob>)>) 
 
 /// Adds the writes that an operation's reply acknowledges.
 fn acknowledged(rows: &mut Rows, operation: &Operation) {
-    let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
+    let Some(reply) = operation.reply() else { return };
     let mut writes = Vec::new();
     match (&operation.call, &reply.body) {
         (Call::Put(put), Body::Put { .. }) if !put.ignore_value => {
@@ -183,12 +181,10 @@ fn logged(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry
 
 /// Adds a deletion for each key that existed when a range delete covered it.
 fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry>) {
-    let replied = run.history.operations.iter().filter_map(|it| match &it.outcome {
-        Some(Outcome::Ok(reply)) => match reply.body {
-            Body::DeleteRange { deleted: 0, .. } => None,
-            _ => Some((reply.header.cluster_id, reply.header.revision, it)),
-        },
-        _ => None,
+    let replied = run.history.operations.iter().filter_map(|operation| {
+        let reply = operation.reply()?;
+        let deleted_nothing = matches!(reply.body, Body::DeleteRange { deleted: 0, .. });
+        (!deleted_nothing).then_some((reply.header.cluster_id, reply.header.revision, operation))
     });
     let logged = entries.iter().filter_map(|((cluster, revision), entry)| {
         Some((*cluster, *revision, operation(run, entry.op)?))
@@ -206,7 +202,7 @@ fn ranges_deleted(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64
             if before.is_some_and(|((_, _, value), _)| value.is_some()) {
                 let row = rows.entry((cluster, revision, None)).or_default();
                 row.op = Some(operation.id);
-                row.is_acknowledged |= matches!(operation.outcome, Some(Outcome::Ok(_)));
+                row.is_acknowledged |= operation.reply().is_some();
             }
         }
     }
@@ -243,14 +239,10 @@ fn doubtful(run: &RunRecord) -> Doubtful {
 fn attribute(write: &mut Write, key: &Blob, doubtful: &mut Doubtful) {
     let Some(value) = &write.value else { return };
     let Some(ops) = doubtful.get_mut(&(key.clone(), value.clone())) else { return };
-    match write.op {
-        Some(op) => ops.retain(|it| *it != op),
-        None => {
-            if let [only] = ops.as_slice() {
-                write.op = Some(*only);
-                ops.clear();
-            }
-        }
+    match (write.op, ops.as_slice()) {
+        (Some(writer), _) => ops.retain(|op| *op != writer),
+        (None, [_]) => write.op = ops.pop(),
+        (None, _) => {}
     }
 }
 

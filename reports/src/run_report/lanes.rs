@@ -33,48 +33,44 @@ struct OperationSequence {
 }
 
 /// Gives every operation its lane.
-pub fn lanes(operations: &[Operation], ended: Time, proving: &BTreeSet<OpId>) -> Lanes {
+pub fn lanes(operations: &[Operation], ended: Time, cited_ids: &BTreeSet<OpId>) -> Lanes {
     let mut clients: BTreeMap<(bool, ClientId), Vec<OperationSequence>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         let from = operation.invoked;
         let to = until(operation, ended);
         let is_watch = matches!(operation.call, Call::Watch(_));
-        let strands = clients.entry((is_watch, operation.client)).or_default();
-        match strands.iter_mut().find(|strand| strand.to <= from) {
-            Some(strand) => {
-                strand.to = to;
-                strand.operations.push(index);
+        let sequences = clients.entry((is_watch, operation.client)).or_default();
+        match sequences.iter_mut().find(|sequence| sequence.to <= from) {
+            Some(sequence) => {
+                sequence.to = to;
+                sequence.operations.push(index);
             }
-            None => strands.push(OperationSequence { from, to, operations: vec![index] }),
+            None => sequences.push(OperationSequence { from, to, operations: vec![index] }),
         }
     }
-    let mut others = Vec::new();
-    let mut watches = Vec::new();
-    for ((is_watch, _), strands) in clients {
-        if is_watch { &mut watches } else { &mut others }.extend(strands);
-    }
     let mut lanes = Lanes { count: 0, of: vec![0; operations.len()] };
-    lanes.place(others);
-    lanes.place(watches);
-    lanes.raise(proving);
+    let (watches, others): (Vec<_>, Vec<_>) =
+        clients.into_iter().partition(|((is_watch, _), _)| *is_watch);
+    for group in [others, watches] {
+        lanes.place(group.into_iter().flat_map(|(_, sequences)| sequences).collect());
+    }
+    lanes.raise(cited_ids);
     lanes
 }
 
 impl Lanes {
-    /// Assigns strands to new lanes below the existing ones.
-    fn place(&mut self, mut strands: Vec<OperationSequence>) {
-        strands.sort_by_key(|strand| strand.from);
+    /// Assigns sequences to new lanes below the existing ones.
+    fn place(&mut self, mut sequences: Vec<OperationSequence>) {
+        sequences.sort_by_key(|sequence| sequence.from);
         let mut free_from: Vec<Time> = Vec::new();
-        for strand in strands {
-            let lane = match free_from.iter().position(|free| *free <= strand.from) {
-                Some(lane) => lane,
-                None => {
+        for sequence in sequences {
+            let lane =
+                free_from.iter().position(|free| *free <= sequence.from).unwrap_or_else(|| {
                     free_from.push(Time::ZERO);
                     free_from.len() - 1
-                }
-            };
-            free_from[lane] = strand.to;
-            for index in strand.operations {
+                });
+            free_from[lane] = sequence.to;
+            for index in sequence.operations {
                 self.of[index] = self.count + lane;
             }
         }
@@ -113,8 +109,8 @@ mod tests {
         }
     }
 
-    fn check(operations: &[Operation], proving: &[u32]) -> Lanes {
-        lanes(operations, Time(40), &proving.iter().copied().map(OpId).collect())
+    fn check(operations: &[Operation], cited_ids: &[u32]) -> Lanes {
+        lanes(operations, Time(40), &cited_ids.iter().copied().map(OpId).collect())
     }
 
     #[test]

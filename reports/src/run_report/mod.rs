@@ -24,7 +24,6 @@ use maud::{PreEscaped, html};
 use crate::render::html::{document, embedded, script};
 use crate::story::Story;
 use detsim_record::{OpId, RunRecord};
-use detsim_results::command;
 
 pub use sections::plan_of;
 
@@ -41,30 +40,20 @@ const SCRIPTS: [&str; 9] = [
     include_str!("logs.js"),
 ];
 const STYLE: &str = concat!(
-    include_str!("../render/common.css"),
+    include_str!("../render/base.css"),
     include_str!("../render/verdict.css"),
     include_str!("run.css"),
     include_str!("logs.css")
 );
 
-/// The report of a run.
-pub fn html(run: &RunRecord) -> String {
-    html_with_command(run, &command::replay(run))
-}
-
-/// Like `html`, with an explicit replay command for options that the record lacks.
-pub fn html_with_command(run: &RunRecord, command: &str) -> String {
-    html_with_files(run, command, None)
-}
-
-/// Like `html_with_command`, with links to the members' files in `directory`, a path relative to
-/// the report.
-pub fn html_with_files(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
+/// Renders the HTML report of a run. `command` replays the run. If the members' logs are saved,
+/// `directory` is their path relative to the report, and the report links to them.
+pub fn html(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
     let story = Story::of(run);
     let findings = run.findings.iter().chain(&run.expected);
-    let proving: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
-    let keys = keys::keys(run, &proving);
-    let view = view::View::of(run, &story, &keys, &proving);
+    let cited_ids: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
+    let keys = keys::keys(run, &cited_ids);
+    let view = view::View::of(run, &story, &keys, &cited_ids);
     let body = html! {
         (sections::header(run, command))
         main {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, MemberIndex, OpId, Operation, Outcome, Put, Time, Txn,
-    TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, History, KeyValue, MemberIndex, OpId, Operation, Put, Time, Txn, TxnOp,
+    TxnOpReply, TxnReply,
 };
 
 /// A key as an operation saw it.
@@ -29,7 +29,7 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
     // generation.
     let mut clusters = BTreeMap::new();
     for operation in &history.operations {
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
+        let Some(reply) = operation.reply() else { continue };
         let cluster = reply.header.cluster_id;
         let generation_at = |at| generation(history, operation.member, at);
         if cluster != 0 && generation_at(operation.invoked) == generation_at(operation.completed) {
@@ -64,7 +64,7 @@ fn seen(cluster: u64, by: OpId, kv: &KeyValue) -> Seen<'_> {
 
 /// Keys in an operation's reply that come with their values.
 pub fn kvs(operation: &Operation) -> Vec<&KeyValue> {
-    let Some(Outcome::Ok(reply)) = &operation.outcome else { return Vec::new() };
+    let Some(reply) = operation.reply() else { return Vec::new() };
     let mut found = Vec::new();
     match (&operation.call, &reply.body) {
         (Call::Range(range), Body::Range(reply)) if !range.keys_only => found.extend(&reply.kvs),

@@ -34,9 +34,9 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
         return Markup::default();
     };
     let count = order.placed.len();
-    let mut measurements = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
+    let mut figures = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
     let figure =
-        measurements.find(|it| it.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
+        figures.find(|figure| figure.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
     let listed = order.placed[count.saturating_sub(LISTED_MAX)..].iter().chain([&order.blocked]);
     html! {
         section.order {
@@ -77,8 +77,8 @@ fn operation(run: &RunRecord, op: OpId) -> &Operation {
 /// A call with its result.
 fn describe(operation: &Operation) -> String {
     let call = words::call(&operation.call);
-    let text = match &operation.outcome {
-        Some(Outcome::Ok(reply)) if reply.body == Body::Foreign => call,
+    let text = match operation.body() {
+        Some(Body::Foreign) => call,
         _ => format!("{} → {}", words::cut(&call, CHARS_MAX / 2), words::outcome(operation)),
     };
     words::cut(&text, CHARS_MAX)
@@ -221,8 +221,9 @@ fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
     let blocked = operation(run, order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
     let concurrent = run.history.operations.iter().filter(|operation| {
-        let is_ok = matches!(operation.outcome, Some(Outcome::Ok(_)));
-        is_ok && operation.invoked <= blocked.completed && operation.completed >= blocked.invoked
+        operation.reply().is_some()
+            && operation.invoked <= blocked.completed
+            && operation.completed >= blocked.invoked
     });
     concurrent.map(|it| it.id).filter(|op| !placed.contains(op)).take(PENDING_MAX).collect()
 }

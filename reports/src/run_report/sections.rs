@@ -1,13 +1,12 @@
 //! The parts of a run's HTML report that need no JavaScript: header, findings, checks and plan.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 use maud::{Markup, html};
 
 use crate::render::html::{self, grouped, unescape};
-use crate::render::table::{Cell, Column, Table};
-use crate::story::{Band, Event, MemberState, Rule, Story, rules};
+use crate::render::table::{Cell, Table};
+use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
@@ -187,8 +186,8 @@ fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
                     li {
                         (moment_link(run, finding, *index)) " "
                         (story.names.replace_ids(&finding.explanation))
-                        @for op in finding.operations.iter().take(PROOF_ROWS) {
-                            @if is_known(run, *op) { " " (link(run, *op)) }
+                        @for op in cited(run, finding.operations.iter().take(PROOF_ROWS)) {
+                            " " (link(run, op.id))
                         }
                     }
                 }
@@ -196,10 +195,6 @@ fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
             }
         }
     }
-}
-
-fn is_known(run: &RunRecord, op: OpId) -> bool {
-    run.history.operations.len() > op.0 as usize
 }
 
 /// A finding's severity, time and members.
@@ -214,8 +209,8 @@ fn what(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
         Severity::Harness => "the harness failed, or the run was not deterministic",
     };
     let members: BTreeSet<MemberIndex> = finding.members.iter().copied().collect();
-    let members: Vec<&str> = members.into_iter().map(|index| name(run, index)).collect();
-    let members: Vec<&str> = members.into_iter().filter(|name| !name.is_empty()).collect();
+    let mut members = Vec::from_iter(members.into_iter().map(|index| member_name(run, index)));
+    members.retain(|name| !name.is_empty());
     html! {
         span.severity { (severity) " · " } (moment_link(run, finding, index))
         @if !members.is_empty() { " · " (members.join(", ")) }
@@ -230,9 +225,7 @@ fn moment_link(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
 
 /// The operations that prove a finding.
 fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
-    let operations = finding.operations.iter();
-    let known: Vec<&Operation> =
-        operations.filter_map(|op| run.history.operations.get(op.0 as usize)).collect();
+    let known = Vec::from_iter(cited(run, &finding.operations));
     let (listed, rest) = known.split_at(known.len().min(PROOF_ROWS));
     let table = operation_table(run, listed.iter().copied(), &story.names);
     html! {
@@ -255,14 +248,8 @@ pub fn operation_table<'a>(
     names: &Names,
 ) -> Table {
     let unit = if run.clock() == Clock::Nanoseconds { " (s)" } else { "" };
-    let mut table = Table::new([
-        Column::text("op"),
-        Column::text("client"),
-        Column::number(format!("start{unit}")),
-        Column::number(format!("end{unit}")),
-        Column::text("call"),
-        Column::text("outcome"),
-    ]);
+    let times = [format!("start{unit}"), format!("end{unit}")];
+    let mut table = Table::new(["op", "client"]).numbers(times).texts(["call", "outcome"]);
     operations.for_each(|operation| table.row(row(run, operation, names)));
     table
 }
@@ -290,24 +277,17 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
     ]
 }
 
-fn name(run: &RunRecord, member: MemberIndex) -> &str {
-    run.history.members.at(member).map_or("?", |name| name.0.as_str())
-}
-
 /// Describes the members' roles and the active faults at time `at`.
 fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
-    let Story { lives, bands, .. } = story;
+    let Story { timelines, bands, .. } = story;
     let at = at.0.min(run.history.ended.0);
     let mut words: Vec<String> = Vec::new();
     for member in run.history.members.indices() {
-        let Some(segment) = lives.at(member, at) else { continue };
+        let Some(segment) = timelines.at(member, at) else { continue };
         let is_frozen = bands
             .iter()
             .any(|band| band.kind == "pause" && lasts(band, at) && band.members.contains(&member));
-        let mut given = format!("{} {}", name(run, member), segment.state.verb());
-        if segment.state > MemberState::Up {
-            let _ = write!(given, " in term {}", segment.term);
-        }
+        let mut given = segment.describe(member_name(run, member));
         if is_frozen {
             given.push_str(" and is paused");
         }
@@ -316,10 +296,8 @@ fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
     let faults = bands.iter().filter(|band| lasts(band, at) && band.kind != "down");
     let faults: Vec<String> =
         faults.map(|band| format!("{} since {} s", band.what, seconds(band.from, 3))).collect();
-    let faults = match faults.as_slice() {
-        [] => "no other fault is active".to_owned(),
-        faults => faults.join(", "),
-    };
+    let faults =
+        if faults.is_empty() { "no other fault is active".to_owned() } else { faults.join(", ") };
     let members = if words.is_empty() { String::new() } else { format!("{}; ", words.join(", ")) };
     format!("At that moment: {members}{faults}.")
 }
@@ -330,13 +308,13 @@ fn lasts(band: &Band, at: u64) -> bool {
 
 /// What was checked, and what was not.
 pub fn checks(run: &RunRecord) -> Markup {
-    let undecided = run.checks.iter().filter(|check| check.undecided);
-    let undecided: Vec<String> = undecided
-        .map(|check| {
-            format!("{}: some answers are unknown, so it neither passed nor failed", check.checker)
-        })
-        .collect();
-    let not_checked = [run.not_checked.as_slice(), &undecided].concat();
+    let mut not_checked = run.not_checked.clone();
+    for check in run.checks.iter().filter(|check| check.undecided) {
+        not_checked.push(format!(
+            "{}: some answers are unknown, so it neither passed nor failed",
+            check.checker
+        ));
+    }
     let lists = [("Checked", "yes", &run.checked), ("Not checked", "no", &not_checked)];
     let rules = run.obligations();
     let waivers = run.waivers();
@@ -366,8 +344,8 @@ pub fn plan(run: &RunRecord) -> Markup {
 }
 
 /// Extracts the plan from a run's report; `None` for any other report.
-pub fn plan_of(html_report: &str) -> Option<String> {
-    let (_, section) = html_report.split_once("<section class=\"plan\">")?;
+pub fn plan_of(html: &str) -> Option<String> {
+    let (_, section) = html.split_once("<section class=\"plan\">")?;
     let (_, rest) = section.split_once("<pre>")?;
     rest.split_once("</pre>").map(|(plan, _)| unescape(plan))
 }

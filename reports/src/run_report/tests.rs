@@ -8,6 +8,10 @@ use detsim_record::{
     ServerProcess, Severity,
 };
 
+fn html(run: &RunRecord) -> String {
+    super::html(run, &detsim_results::command::replay(run), None)
+}
+
 /// The data embedded for the report's script.
 fn view(html_report: &str) -> serde_json::Value {
     let (_, rest) = html_report.split_once("id=\"run\">").unwrap();
@@ -16,8 +20,8 @@ fn view(html_report: &str) -> serde_json::Value {
 }
 
 fn band_texts(run: &RunRecord) -> Vec<(String, Option<u64>, String)> {
-    let lives = MemberTimelines::of(run);
-    let bands = crate::story::bands(run, &lives);
+    let timelines = MemberTimelines::of(run);
+    let bands = crate::story::bands(run, &timelines);
     bands.into_iter().map(|it| (it.what, it.to.map(|to| to / 1_000_000), it.ended_by)).collect()
 }
 
@@ -127,9 +131,9 @@ fn a_run_without_findings_says_so() {
 
 #[test]
 fn member_timelines_track_elections_and_restarts() {
-    let lives = MemberTimelines::of(&stale_read());
+    let timelines = MemberTimelines::of(&stale_read());
     let shown = |member: usize| -> Vec<(u64, MemberState, u64)> {
-        lives.0[member].iter().map(|it| (it.from / 1_000_000, it.state, it.term)).collect()
+        timelines.0[member].iter().map(|it| (it.from / 1_000_000, it.state, it.term)).collect()
     };
     use MemberState::{Candidate, Down, Follower, Leader, Up};
     assert_eq!(
@@ -154,8 +158,8 @@ fn member_timelines_track_elections_and_restarts() {
             (8_050, Follower, 3)
         ]
     );
-    assert_eq!(lives.at(MemberIndex(1), ms(5_000).0).unwrap().leader, Some(MemberIndex(1)));
-    assert!(lives.0.iter().all(|life| life.last().unwrap().to == ms(12_000).0));
+    assert_eq!(timelines.at(MemberIndex(1), ms(5_000).0).unwrap().leader, Some(MemberIndex(1)));
+    assert!(timelines.0.iter().all(|timeline| timeline.last().unwrap().to == ms(12_000).0));
 }
 
 #[test]
@@ -232,8 +236,8 @@ fn a_member_that_is_asked_to_restart_comes_back() {
     history.stops(20, &[0], "n1 exits code=0");
     history.starts(20, &[0], "start n1");
     history.nemesis_event(30, &[], "heal");
-    let lives = MemberTimelines::of(&history.run);
-    assert!(lives.0[0].iter().all(|it| it.state == MemberState::Up));
+    let timelines = MemberTimelines::of(&history.run);
+    assert!(timelines.0[0].iter().all(|it| it.state == MemberState::Up));
     let shutdown = ("restart n1: n1 shuts down".to_owned(), Some(20), "n1 exits code=0".to_owned());
     assert_eq!(band_texts(&history.run), [shutdown]);
 }

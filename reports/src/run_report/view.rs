@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::keys::Keys;
 use super::lanes::{self, Lanes};
 use super::observed;
-use crate::story::{Band, Segment, Story, versions};
+use crate::story::{Band, Segment, Story, cited, versions};
 use detsim_record::names::Names;
 use detsim_record::{
     Blob, Call, Clock, Finding, LongestOrder, MemberIndex, OpId, Outcome, RunRecord, Time,
@@ -43,7 +43,8 @@ pub struct View<'a> {
     locations: &'a [String],
     order: Option<&'a LongestOrder>,
     /// Per member; empty if it is not known when members ran.
-    lives: Vec<Vec<Phase>>,
+    #[serde(rename = "lives")]
+    timelines: Vec<Vec<Phase>>,
     /// Per member: from, to, whether it serves clients.
     services: Vec<Vec<(u64, u64, u8)>>,
     /// Disk replacements: time, member, kind.
@@ -121,30 +122,30 @@ struct FindingView {
 }
 
 impl<'a> View<'a> {
-    /// Builds the view. `proving` holds the operations that findings cite.
+    /// Builds the view. `cited_ids` holds the operations that findings cite.
     pub fn of(
         run: &'a RunRecord,
         story: &'a Story,
         keys: &Keys,
-        proving: &BTreeSet<OpId>,
+        cited_ids: &BTreeSet<OpId>,
     ) -> View<'a> {
         let history = &run.history;
         let indices: BTreeMap<&Blob, usize> = keys.keys().zip(0..).collect();
         let of = |keys: Vec<&Blob>| -> Vec<usize> {
             keys.into_iter().filter_map(|key| indices.get(key).copied()).collect()
         };
-        let lanes = lanes::lanes(&history.operations, history.ended, proving);
+        let lanes = lanes::lanes(&history.operations, history.ended, cited_ids);
         let watched = history.watched.iter().map(|watched| {
             let keys = watched.message.events.iter().map(|event| &event.kv.key);
             let keys = of(keys.take(KEYS_PER_OPERATION_MAX).collect());
             (watched.at.0, watched.op.0, words::message(&watched.message), keys)
         });
-        let segments = story.lives.0.iter().map(|life| {
+        let segments = story.timelines.0.iter().map(|timeline| {
             let segment = |segment: &Segment| {
                 let leader = segment.leader.map_or(-1, |member| member.0 as i64);
                 (segment.from, segment.to, segment.state as u8, segment.term, leader)
             };
-            life.iter().map(segment).collect()
+            timeline.iter().map(segment).collect()
         });
         let expected = run.expected.iter().map(|finding| (finding, true));
         let findings = run.findings.iter().map(|finding| (finding, false)).chain(expected);
@@ -161,7 +162,7 @@ impl<'a> View<'a> {
             has_keys: !history.operations.iter().any(|it| matches!(it.call, Call::Foreign { .. })),
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),
             order: run.source.as_ref().and_then(|source| source.order.as_ref()),
-            lives: segments.filter(|_| run.has_cluster()).collect(),
+            timelines: segments.filter(|_| run.has_cluster()).collect(),
             services: story
                 .services
                 .iter()
@@ -186,7 +187,7 @@ impl<'a> View<'a> {
                 })
                 .collect(),
             lanes: lanes.count,
-            ops: operations(run, (&lanes, &story.names, proving), &of),
+            ops: operations(run, &lanes, &story.names, cited_ids, &of),
             watched: watched.collect(),
             keys: key_views(keys),
             findings: findings.map(|(it, is_expected)| finding(run, it, is_expected)).collect(),
@@ -224,7 +225,9 @@ fn disks(run: &RunRecord) -> Vec<(u64, MemberIndex, &'static str)> {
 
 fn operations(
     run: &RunRecord,
-    (lanes, names, proving): (&Lanes, &Names, &BTreeSet<OpId>),
+    lanes: &Lanes,
+    names: &Names,
+    cited_ids: &BTreeSet<OpId>,
     of: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
 ) -> Operations {
     let mut columns = Operations { lane: lanes.of.clone(), ..Operations::default() };
@@ -247,7 +250,7 @@ fn operations(
         columns.completed.push(completed);
         columns.outcome.push(outcome);
         columns.kind.push(words::kind(&operation.call));
-        let capacity = if proving.contains(&operation.id) { usize::MAX } else { capacity };
+        let capacity = if cited_ids.contains(&operation.id) { usize::MAX } else { capacity };
         columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), capacity));
         columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), capacity));
         columns.term.push(term);
@@ -302,8 +305,7 @@ fn span(run: &RunRecord, finding: &Finding) -> (Time, Time) {
     if finding.operations.is_empty() {
         return (Time(at.0.saturating_sub(BEFORE_NS)), at);
     }
-    let operation = |op: &OpId| run.history.operations.get(op.0 as usize);
-    finding.operations.iter().filter_map(operation).fold((at, at), |(from, to), operation| {
+    cited(run, &finding.operations).fold((at, at), |(from, to), operation| {
         // Extending an incomplete operation to the end of the run would dwarf the others.
         let end = match operation.outcome {
             Some(_) => operation.completed.min(run.history.ended),

@@ -33,12 +33,12 @@ pub struct Band {
 }
 
 /// A run's faults, ordered by start time.
-pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
+pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
     let mut all = Bands { run, bands: Vec::new(), open: BTreeMap::new() };
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
         let before = all.bands.len();
         event.fault_events.iter().for_each(|it| all.follow(position, it));
-        all.add_downtime(position, lives);
+        all.add_downtime(position, timelines);
         let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
         if all.bands.len() == before && !members.is_empty() {
             all.bands.push(Band { to: Some(event.at.0), ..all.band(position, "disk", members) });
@@ -63,10 +63,16 @@ struct Bands<'a> {
 impl Bands<'_> {
     fn band(&self, position: usize, kind: &'static str, members: Vec<MemberIndex>) -> Band {
         let event = &self.run.history.nemesis_events[position];
-        let what = event.what.clone();
-        let ended_by = String::new();
-        let effect = Effect::new();
-        Band { from: event.at.0, to: None, kind, event: position, what, ended_by, members, effect }
+        Band {
+            from: event.at.0,
+            to: None,
+            kind,
+            event: position,
+            what: event.what.clone(),
+            ended_by: String::new(),
+            members,
+            effect: Effect::new(),
+        }
     }
 
     fn band_of(&self, position: usize, fault: &Fault) -> Band {
@@ -104,9 +110,11 @@ impl Bands<'_> {
                 }
             }
             FaultEvent::Happens { fault, effect } => {
-                let to = Some(event.at.0);
-                let effect = effect.clone();
-                self.bands.push(Band { to, effect, ..self.band_of(position, fault) });
+                self.bands.push(Band {
+                    to: Some(event.at.0),
+                    effect: effect.clone(),
+                    ..self.band_of(position, fault)
+                });
             }
             _ => {}
         }
@@ -132,7 +140,7 @@ impl Bands<'_> {
 
     /// For the processes that ended in a nemesis event: ends their shutdowns, and adds a band that
     /// lasts until all of them run again.
-    fn add_downtime(&mut self, position: usize, lives: &MemberTimelines) {
+    fn add_downtime(&mut self, position: usize, timelines: &MemberTimelines) {
         let event = &self.run.history.nemesis_events[position];
         let ended = |fault_event: &FaultEvent| match fault_event {
             FaultEvent::Ended(member) => Some(*member),
@@ -151,7 +159,7 @@ impl Bands<'_> {
         }
         let mut down = self.band(position, "down", members);
         let ups: Option<Vec<u64>> =
-            down.members.iter().map(|member| lives.up_after(*member, down.from)).collect();
+            down.members.iter().map(|member| timelines.up_after(*member, down.from)).collect();
         down.to = ups.and_then(|ups| ups.into_iter().max());
         down.ended_by.extend(down.to.map(|_| "started again"));
         if down.members.iter().all(|host| self.run.history.is_app_done(*host, event.at)) {

@@ -20,6 +20,8 @@ const AT_ONCE_NS: u64 = 20_000_000;
 /// Fewer branches than this prove no certainty. A search that has the time runs as many from each
 /// moment.
 const BRANCHES_MIN: u32 = 8;
+/// Two failure rates count as different if they are this far apart, in thousandths.
+const NOTABLE_PER_MILLE: u32 = 300;
 /// Maximum number of events listed around the decisive moment.
 const AROUND_MAX: usize = 12;
 /// The window before and after that moment, in nanoseconds.
@@ -112,19 +114,18 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
 
 /// Names the source of randomness whose reseeding alone averts the failure.
 fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
-    let least = certainty.kinds.iter().min_by_key(|(_, odds)| odds.per_mille())?;
+    let (kind, odds) = certainty.kinds.iter().min_by_key(|(_, odds)| odds.per_mille())?;
     let most = certainty.kinds.iter().map(|(_, odds)| odds.per_mille()).max()?;
-    let (kind, odds) = least;
-    if most - odds.per_mille() < 300 && !certainty.untried.is_empty() {
-        let untried = certainty.untried.join(" and ");
-        return Some(format!("There was no time to reseed {untried} separately."));
-    }
-    if most - odds.per_mille() < 300 {
-        let what = match odds.per_mille() > before.per_mille() + 300 {
-            true => "No single source of randomness decided the outcome",
-            false => "Reseeding any one source of randomness could have averted the failure",
+    if most - odds.per_mille() < NOTABLE_PER_MILLE {
+        if !certainty.untried.is_empty() {
+            let untried = certainty.untried.join(" and ");
+            return Some(format!("There was no time to reseed {untried} separately."));
+        }
+        let sentence = match odds.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
+            true => "No single source of randomness decided the outcome.",
+            false => "Reseeding any one source of randomness could have averted the failure.",
         };
-        return Some(format!("{what}."));
+        return Some(sentence.to_owned());
     }
     Some(format!(
         "The deciding source of randomness was the {kind}: {}. With only this source reseeded at \
@@ -148,11 +149,6 @@ pub fn around<'a>(story: &'a Story, certainty: &Certainty) -> Vec<&'a Event> {
     story.events.iter().filter(is_near).take(AROUND_MAX).collect()
 }
 
-/// Formats a time in scenario syntax.
-fn show(at: u64) -> String {
-    format!("{}ms", at / 1_000_000)
-}
-
 /// The whole analysis, for a terminal.
 pub fn render(run: &RunRecord) -> String {
     let Some(certainty) = &run.certainty else { return String::new() };
@@ -173,7 +169,7 @@ pub fn render(run: &RunRecord) -> String {
         }
     }
     if let Some(odds) = certainty.moments.iter().rfind(|odds| odds.failed < odds.runs) {
-        let at = show(odds.at);
+        let at = format!("{}ms", odds.at / 1_000_000);
         let _ = writeln!(
             text,
             "\n  a branch repeats the run up to a time, and then makes new random choices\n  to \

@@ -55,13 +55,11 @@ fn later(text: &mut String, [one, other]: [&[Event]; 2], from: u64) {
     let mut right = other.iter().filter(is_later).peekable();
     text.push_str("\nwhat happened then\n");
     for _ in 0..EVENTS_MAX {
-        let (left_at, right_at) = match (left.peek(), right.peek()) {
-            (None, None) => return,
-            (left, right) => {
-                let at = |event: Option<&&Event>| event.map_or(u64::MAX, |event| event.from);
-                (at(left.copied().as_ref()), at(right.copied().as_ref()))
-            }
-        };
+        if left.peek().is_none() && right.peek().is_none() {
+            return;
+        }
+        let [left_at, right_at] =
+            [left.peek(), right.peek()].map(|next| next.map_or(u64::MAX, |event| event.from));
         let is_same = left_at.abs_diff(right_at) < SAME_NS
             && left.peek().map(|event| event.describe())
                 == right.peek().map(|event| event.describe());
@@ -90,8 +88,10 @@ fn verdict(run: &RunRecord) -> String {
     if why_not_failed(run).is_some() {
         return format!("{}, with a violation that the scenario expects", run.verdict.name());
     }
-    let signature = if run.signature.is_empty() { "" } else { ": " };
-    format!("{}{signature}{}", run.verdict.name(), run.signature)
+    match run.signature.as_str() {
+        "" => run.verdict.name().to_owned(),
+        signature => format!("{}: {signature}", run.verdict.name()),
+    }
 }
 
 #[cfg(test)]

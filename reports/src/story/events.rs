@@ -12,6 +12,7 @@ use detsim_record::{
 use super::bands::Band;
 use super::service::Service;
 use super::timelines::{MemberState, MemberTimelines, Segment};
+use super::{cited, member_name};
 
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,29 +79,34 @@ pub struct Event {
     pub members: Vec<MemberIndex>,
 }
 
+impl Event {
+    /// An event without a duration.
+    fn instant(at: u64, topic: Topic, text: String, members: Vec<MemberIndex>) -> Event {
+        Event { from: at, to: Some(at), topic, text, members }
+    }
+}
+
 /// Members that start serving less than this apart share an event, and shorter outages are omitted;
 /// in nanoseconds.
 const TOGETHER_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
 pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
-    let name =
-        |member: &MemberIndex| run.history.members.at(*member).map_or("?", |it| it.0.as_str());
-    members.iter().map(name).collect::<Vec<_>>().join(" ")
+    Vec::from_iter(members.iter().map(|member| member_name(run, *member))).join(" ")
 }
 
 /// Events for faults and downtime. Non-faults are omitted, since their effects are reported. A
 /// fault that killed processes appears only as their downtime.
-pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<Event> {
-    let ends = |band: &Band| {
-        let same = |other: &&Band| other.kind == "down" && other.event == band.event;
-        band.kind != "down" && bands.iter().any(|it| same(&it))
+pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> Vec<Event> {
+    let killed_processes = |band: &Band| {
+        band.kind != "down"
+            && bands.iter().any(|other| other.kind == "down" && other.event == band.event)
     };
-    let shown = bands.iter().filter(|band| band.kind != "moment" && !ends(band));
+    let shown = bands.iter().filter(|band| band.kind != "moment" && !killed_processes(band));
     let text = |band: &Band| {
         // The duration is that of the members that are down longest.
         let mut last = band.members.clone();
-        last.retain(|member| match (lives.up_after(*member, band.from), band.to) {
+        last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
             (Some(up), Some(to)) => to < up + TOGETHER_NS,
             (up, _) => up.is_none(),
         });
@@ -137,18 +143,9 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
                 FaultEvent::Wiped(member) => wiped.push(*member),
                 FaultEvent::Restored(member) => restored.push(*member),
                 FaultEvent::Copied { from, to } => {
-                    let of = names(run, &[*from]);
-                    let copy = names(run, &[*to]);
-                    let text = format!("the disk of {copy} is copied from {of}");
-                    let at = event.at.0;
-                    let members = vec![*to, *from];
-                    events.push(Event {
-                        from: at,
-                        to: Some(at),
-                        topic: Topic::Disk,
-                        text,
-                        members,
-                    });
+                    let [original, copy] = [from, to].map(|member| member_name(run, *member));
+                    let text = format!("the disk of {copy} is copied from {original}");
+                    events.push(Event::instant(event.at.0, Topic::Disk, text, vec![*to, *from]));
                 }
                 _ => {}
             }
@@ -158,17 +155,16 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
             (Topic::Disk, "is restored from a snapshot", "are restored from a snapshot", restored),
             (Topic::Beginning, "starts", "start", first),
         ];
-        for (topic, one, count, members) in shown {
+        for (topic, singular, plural, members) in shown {
             let who = names(run, &members);
             let text = match (topic, members.len()) {
                 (_, 0) => continue,
-                (Topic::Disk, 1) => format!("the disk of {who} {one}"),
-                (Topic::Disk, _) => format!("the disks of {who} {count}"),
-                (_, 1) => format!("{who} {one}"),
-                _ => format!("{who} {count}"),
+                (Topic::Disk, 1) => format!("the disk of {who} {singular}"),
+                (Topic::Disk, _) => format!("the disks of {who} {plural}"),
+                (_, 1) => format!("{who} {singular}"),
+                _ => format!("{who} {plural}"),
             };
-            let at = event.at.0;
-            events.push(Event { from: at, to: Some(at), topic, text, members });
+            events.push(Event::instant(event.at.0, topic, text, members));
         }
     }
     events
@@ -189,21 +185,17 @@ pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)
 /// Events for upgrades and downgrades.
 pub fn version_changes(run: &RunRecord) -> impl Iterator<Item = Event> {
     versions(run).into_iter().filter_map(move |(old, new)| {
-        let from = new.started.0;
-        let members = vec![new.member];
-        let who = names(run, &members);
+        let who = member_name(run, new.member);
         let text = format!("{who} changes from {} to {}", old?.version(), new.version());
-        Some(Event { from, to: Some(from), topic: Topic::Process, text, members })
+        Some(Event::instant(new.started.0, Topic::Process, text, vec![new.member]))
     })
 }
 
 /// Events for elections, naming any stale leaders.
-pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
+pub fn elections(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Event> {
     let mut events = Vec::new();
-    for (member, life) in lives.0.indexed() {
-        for pair in life.windows(2) {
-            let before = &pair[0];
-            let segment = &pair[1];
+    for (member, timeline) in timelines.0.indexed() {
+        for (before, segment) in timeline.iter().zip(timeline.iter().skip(1)) {
             let leads =
                 |other: &Segment| other.state == MemberState::Leader && other.term == segment.term;
             if !leads(segment) || leads(before) {
@@ -213,22 +205,23 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
                 let mut states = run.raft_states().iter();
                 states.rfind(|it| it.member == host && it.at.0 <= segment.from).map(|it| it.cluster)
             };
-            let is_deaf = |other: &MemberIndex| {
-                let then = lives.at(*other, segment.from);
+            let is_stale_leader = |other: &MemberIndex| {
+                let then = timelines.at(*other, segment.from);
                 *other != member
                     && cluster(*other) == cluster(member)
                     && then
                         .is_some_and(|it| it.state == MemberState::Leader && it.term < segment.term)
             };
-            let deaf: Vec<MemberIndex> = lives.0.indices().filter(is_deaf).collect();
-            let mut text = format!("{} leads in term {}", names(run, &[member]), segment.term);
-            if !deaf.is_empty() {
-                let verb = if deaf.len() == 1 { "does" } else { "do" };
-                text.push_str(&format!("; {} still {verb} in an earlier term", names(run, &deaf)));
+            let stale_leaders: Vec<MemberIndex> =
+                timelines.0.indices().filter(is_stale_leader).collect();
+            let mut text = segment.describe(member_name(run, member));
+            if !stale_leaders.is_empty() {
+                let verb = if stale_leaders.len() == 1 { "does" } else { "do" };
+                text +=
+                    &format!("; {} still {verb} in an earlier term", names(run, &stale_leaders));
             }
-            let members = [vec![member], deaf].concat();
-            let to = Some(segment.from);
-            events.push(Event { from: segment.from, to, topic: Topic::Election, text, members });
+            let members = [vec![member], stale_leaders].concat();
+            events.push(Event::instant(segment.from, Topic::Election, text, members));
         }
     }
     events
@@ -252,7 +245,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
             if is_long && (has_served || to.is_none()) {
                 // The member may be healthy by now, with its clients still waiting on lost
                 // requests.
-                let name = names(run, &[member]);
+                let name = member_name(run, member);
                 let members = vec![member];
                 let text = match has_served {
                     true => format!("clients of {name} get no answers"),
@@ -269,8 +262,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
         members.sort_unstable();
         let verb = if members.len() == 1 { "serves" } else { "serve" };
         let text = format!("{} {verb} clients", names(run, &members));
-        let from = together[together.len() - 1].0;
-        Event { from, to: Some(from), topic: Topic::Service, text, members }
+        Event::instant(together[together.len() - 1].0, Topic::Service, text, members)
     }));
     events
 }
@@ -278,8 +270,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
 /// Events for acknowledged membership changes.
 pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
     let change = |operation: &Operation| {
-        let Some(Outcome::Ok(reply)) = &operation.outcome else { return None };
-        let (identity, what) = match (&operation.call, &reply.body) {
+        let (identity, what) = match (&operation.call, operation.body()?) {
             (Call::MemberAdd { is_learner: true, .. }, Body::Members { added, .. }) => {
                 ((*added)?, "is added as a learner")
             }
@@ -290,14 +281,9 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
             (Call::MemberPromote { id }, _) => (*id, "is promoted"),
             _ => return None,
         };
-        let at = operation.completed.0;
-        Some(Event {
-            from: at,
-            to: Some(at),
-            topic: Topic::Membership,
-            text: format!("{} {what}", known.of_identity(identity)),
-            members: known.index_of(identity).into_iter().collect(),
-        })
+        let text = format!("{} {what}", known.of_identity(identity));
+        let members = known.index_of(identity).into_iter().collect();
+        Some(Event::instant(operation.completed.0, Topic::Membership, text, members))
     };
     run.history.operations.iter().filter_map(change).collect()
 }
@@ -305,15 +291,16 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
 /// Events for the maintenance requests that shrinking has left, except those that `changes` has.
 pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
     let sent = run.history.operations.iter().filter(|operation| {
-        let is_told = operation.call.is_membership_change()
+        let is_listed_elsewhere = operation.call.is_membership_change()
             && !matches!(operation.call, Call::MemberUpdate { .. });
-        run.is_shrunk && !is_told && !matches!(operation.outcome, Some(Outcome::Fail(_)))
+        run.is_shrunk
+            && !is_listed_elsewhere
+            && !matches!(operation.outcome, Some(Outcome::Fail(_)))
     });
     sent.filter_map(|request| {
-        let from = request.invoked.0;
-        let members = vec![request.member];
-        let text = format!("{} is asked for {}", names(run, &members), request.call.maintenance()?);
-        Some(Event { from, to: Some(from), topic: Topic::Maintenance, text, members })
+        let who = member_name(run, request.member);
+        let text = format!("{who} is asked for {}", request.call.maintenance()?);
+        Some(Event::instant(request.invoked.0, Topic::Maintenance, text, vec![request.member]))
     })
 }
 
@@ -322,14 +309,7 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
 pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
     let history = &run.history;
     let event = |at: Time, topic, member: MemberIndex, what: &str| {
-        let members = vec![member];
-        Event {
-            from: at.0,
-            to: Some(at.0),
-            topic,
-            text: format!("{} {what}", names(run, &members)),
-            members,
-        }
+        Event::instant(at.0, topic, format!("{} {what}", member_name(run, member)), vec![member])
     };
     let saves = BTreeSet::from_iter(history.restored.iter().map(|restored| restored.saved));
     let saves = saves
@@ -340,7 +320,7 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
         saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
     );
     // A shrunk run lists all its compactions.
-    let cited = finding.operations.iter().filter_map(|op| history.operations.get(op.0 as usize));
+    let cited = cited(run, &finding.operations);
     let times =
         cited.map(|it| it.completed.min(finding.at)).chain([finding.at]).filter(|_| !run.is_shrunk);
     let compactions = times.filter_map(|until| {

@@ -23,7 +23,7 @@ use std::fmt::Write;
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::words::seconds;
-use detsim_record::{Finding, MemberIndex, RunRecord, Severity};
+use detsim_record::{Finding, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity};
 
 pub use bands::{Band, bands};
 pub use events::{Event, Topic, versions};
@@ -37,6 +37,19 @@ pub const LINES_MAX: usize = 10;
 /// Maximum number of characters in a line.
 const LINE_CHARS_MAX: usize = 150;
 
+/// The name of a member, or `?` if the history does not have that member.
+pub(crate) fn member_name(run: &RunRecord, member: MemberIndex) -> &str {
+    run.history.members.at(member).map_or("?", |name| &name.0)
+}
+
+/// The operations with these IDs. IDs that the history does not have are skipped.
+pub(crate) fn cited<'a>(
+    run: &'a RunRecord,
+    ids: impl IntoIterator<Item = &'a OpId>,
+) -> impl Iterator<Item = &'a Operation> {
+    ids.into_iter().filter_map(|id| run.history.operations.get(id.0 as usize))
+}
+
 /// A run's members and faults over time, derived once from its record for all renderers.
 #[derive(Clone, Debug)]
 pub struct Story {
@@ -47,7 +60,7 @@ pub struct Story {
     /// The number of events not selected.
     pub left_out: usize,
     /// Each member's state over time.
-    pub lives: MemberTimelines,
+    pub timelines: MemberTimelines,
     /// Faults.
     pub bands: Vec<Band>,
     /// Each member's availability over time.
@@ -60,30 +73,31 @@ impl Story {
     /// Builds the story of a run.
     pub fn of(run: &RunRecord) -> Story {
         let names = Names::of(run);
-        let lives = MemberTimelines::of(run);
-        let bands = bands(run, &lives);
-        let services = services(run, &lives);
-        let mut events = events::faults(run, &bands, &lives);
+        let timelines = MemberTimelines::of(run);
+        let bands = bands(run, &timelines);
+        let services = services(run, &timelines);
+        let mut events = events::faults(run, &bands, &timelines);
         events.extend(events::disks(run));
         events.extend(events::version_changes(run));
-        events.extend(events::elections(run, &lives));
+        events.extend(events::elections(run, &timelines));
         events.extend(events::services(run, &services));
         events.extend(events::changes(run, &names));
         events.extend(events::maintenance(run));
         let first = run.primary().or(run.expected.first());
         events.extend(first.into_iter().flat_map(|finding| events::preconditions(run, finding)));
         let capacity = LINES_MAX - usize::from(first.is_some());
-        events.sort_by_key(|event| (event.from, event.topic.rank()));
+        let order = |event: &Event| (event.from, event.topic.rank());
+        events.sort_by_key(order);
         events.iter_mut().for_each(|event| event.shorten(&names));
         let mut lines = choose(events.clone(), &Focus::of(run, first), capacity);
         let left_out = events.len() - lines.len();
         let found = first.map(|finding| found(run, finding));
         events.extend(found.clone());
-        events.sort_by_key(|event| (event.from, event.topic.rank()));
+        events.sort_by_key(order);
         lines.extend(found);
         // Among simultaneous events, causes come first and the finding last.
-        lines.sort_by_key(|event| (event.from, event.topic.rank()));
-        Story { events, lines, left_out, lives, bands, services, names }
+        lines.sort_by_key(order);
+        Story { events, lines, left_out, timelines, bands, services, names }
     }
 
     /// As text: a line for each event, with when it began and how long it lasted.
@@ -142,9 +156,8 @@ impl<'a> Focus<'a> {
         let Some(finding) = finding else {
             return Focus { span: None, members: &[], is_liveness: false };
         };
-        let proof = finding.operations.iter();
-        let proof = proof.filter_map(|op| run.history.operations.get(op.0 as usize));
-        let from = proof.map(|operation| operation.invoked).min().unwrap_or(finding.at);
+        let invoked = cited(run, &finding.operations).map(|operation| operation.invoked);
+        let from = invoked.min().unwrap_or(finding.at);
         Focus {
             span: Some((from.min(finding.at).0, finding.at.0)),
             members: &finding.members,
@@ -157,8 +170,7 @@ impl<'a> Focus<'a> {
         let kind = match event.topic {
             Topic::Finding => 100,
             Topic::Disk => 60,
-            Topic::Process => 40,
-            Topic::Membership | Topic::Maintenance => 40,
+            Topic::Process | Topic::Membership | Topic::Maintenance => 40,
             Topic::Fault => 35,
             Topic::Election => 30,
             Topic::Service if self.is_liveness => 45,

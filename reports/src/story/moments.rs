@@ -1,20 +1,19 @@
 //! Lists every client, fault and member event of a run as a line with its time. `replay --diff`
 //! compares these lines.
 
-use super::{MemberState, MemberTimelines};
+use super::{MemberTimelines, member_name};
 use detsim_record::names::Names;
 use detsim_record::words;
-use detsim_record::{MemberIndex, Outcome, PerMember, RunRecord};
+use detsim_record::{Outcome, PerMember, RunRecord};
 
 /// Requests, replies, nemesis events and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     let names = Names::of(run);
-    let member = |index: MemberIndex| run.history.members.at(index).map_or("?", |name| &name.0);
     let mut moments: Vec<(u64, String)> = Vec::new();
     for operation in &run.history.operations {
         let number = operation.id.0;
         let client = run.history.client_name(operation.client);
-        let whom = member(operation.member);
+        let whom = member_name(run, operation.member);
         let call = words::call(&operation.call);
         let requested = format!("client {client} asks {whom}: {call} #{number}");
         moments.push((operation.invoked.0, names.replace_ids(&requested).into_owned()));
@@ -33,12 +32,9 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
         nemesis_events
             .map(|it| (it.at.0, names.replace_ids(&words::nemesis_event(it)).into_owned())),
     );
-    for (index, life) in MemberTimelines::of(run).0.indexed() {
-        let rendered = |state: MemberState, term: u64| match state {
-            MemberState::Down | MemberState::Up => format!("{} {}", member(index), state.verb()),
-            _ => format!("{} {} in term {term}", member(index), state.verb()),
-        };
-        moments.extend(life.iter().map(|it| (it.from, rendered(it.state, it.term))));
+    for (index, timeline) in MemberTimelines::of(run).0.indexed() {
+        let name = member_name(run, index);
+        moments.extend(timeline.iter().map(|segment| (segment.from, segment.describe(name))));
     }
     // Stable, so that a nemesis event comes before the change of role that it causes.
     moments.sort_by_key(|(at, _)| *at);

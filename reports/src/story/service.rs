@@ -22,33 +22,28 @@ pub struct Service {
 }
 
 /// Availability by member index. In the gaps between intervals the member is down or not queried.
-pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
-    let mut requested: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
-    for operation in run.history.operations.iter().filter(|request| request.call.is_linearizable())
-    {
-        if let Some(of_member) = requested.at_mut(operation.member) {
-            of_member.push(operation);
-        }
-    }
-    for of_member in &mut requested {
-        of_member.sort_by_key(|request| request.invoked);
-    }
-    let of_member = |(member, requested): (MemberIndex, &Vec<&Operation>)| {
+pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service>> {
+    let of_member = |member| {
+        let operations = run.history.operations.iter();
+        let mut requested = Vec::from_iter(
+            operations.filter(|request| request.member == member && request.call.is_linearizable()),
+        );
+        requested.sort_by_key(|request| request.invoked);
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
         let mut services = Vec::new();
-        for (from, to) in running(lives, member) {
-            of_process((from, to), requested, &ready, &mut services);
+        for (from, to) in running(timelines, member) {
+            of_process((from, to), &requested, &ready, &mut services);
         }
         services
     };
-    requested.indexed().map(of_member).collect()
+    run.history.members.indices().map(of_member).collect()
 }
 
 /// The intervals in which a member's process runs.
-fn running(lives: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
+fn running(timelines: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
     let mut running: Vec<(u64, u64)> = Vec::new();
-    for segment in lives.0.at(member).into_iter().flatten() {
+    for segment in timelines.0.at(member).into_iter().flatten() {
         match running.last_mut() {
             _ if segment.state == MemberState::Down => {}
             Some((_, to)) if *to == segment.from => *to = segment.to,

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Story, rules};
+use super::{Story, cited, rules};
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words;
@@ -35,10 +35,8 @@ const CONSEQUENCES_MAX: usize = 3;
 
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {
-    let name = &run.scenario;
+    let RunRecord { scenario: name, seed, world, .. } = run;
     let verdict = run.verdict.name();
-    let seed = run.seed;
-    let world = &run.world;
     let servers = tested(run).join(" and ");
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
     let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}\n");
@@ -67,9 +65,8 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let mut text = format!("{why}{sentence}\n\n{word} {signature}{}\n", when(run, finding));
     let (chars, operations) = detail.capacity();
     let names = Names::of(run);
-    let proof =
-        finding.operations.iter().filter_map(|op| run.history.operations.get(op.0 as usize));
-    let proof = proof.take(operations).map(|it| names.replace_ids(&line(run, it)).into_owned());
+    let proof = cited(run, &finding.operations).take(operations);
+    let proof = proof.map(|operation| names.replace_ids(&line(run, operation)).into_owned());
     let evidence = evidence.lines().take(if detail == Detail::Brief { 1 } else { usize::MAX });
     for line in evidence.map(str::to_owned).chain(proof) {
         let _ = writeln!(text, "  {}", words::cut(&line, chars));

@@ -24,7 +24,7 @@ pub enum MemberState {
 
 impl MemberState {
     /// The verb phrase for display, as in `n1 leads`.
-    pub const fn verb(self) -> &'static str {
+    const fn verb(self) -> &'static str {
         match self {
             MemberState::Down => "is down",
             MemberState::Up => "runs",
@@ -49,6 +49,16 @@ pub struct Segment {
     pub term: u64,
     /// The member index of its known leader.
     pub leader: Option<MemberIndex>,
+}
+
+impl Segment {
+    /// Describes the state of the member with this name: `n1 leads in term 2`.
+    pub(crate) fn describe(&self, name: &str) -> String {
+        match self.state {
+            MemberState::Down | MemberState::Up => format!("{name} {}", self.state.verb()),
+            _ => format!("{name} {} in term {}", self.state.verb(), self.term),
+        }
+    }
 }
 
 /// Segments by member index, covering the whole run without gaps.
@@ -84,10 +94,8 @@ impl MemberTimelines {
 
     /// The first time from `at` on that a member is running, if any.
     pub fn up_after(&self, member: MemberIndex, at: u64) -> Option<u64> {
-        let segments = self.0.at(member)?;
-        let later = segments.iter().filter(|segment| segment.to > at);
-        let first = later.into_iter().find(|segment| segment.state != MemberState::Down)?;
-        Some(first.from.max(at))
+        let is_up = |segment: &&Segment| segment.to > at && segment.state != MemberState::Down;
+        Some(self.0.at(member)?.iter().find(is_up)?.from.max(at))
     }
 }
 

@@ -77,7 +77,8 @@ impl Catalog {
                     p.rest { "Each of these scenarios passes only if its violation is found." }
                     @for found in &self.found {
                         p.explanation {
-                            a href=(address(&found.html_report)) { (found.scenario) } ": " (found.sentence)
+                            a href=(address(&found.html_report)) { (found.scenario) }
+                            ": " (found.sentence)
                         }
                     }
                 }

@@ -8,7 +8,7 @@ use detsim_results::code::{CodeCoverage, Lines, Share, is_core, package};
 use maud::{Markup, html};
 
 use crate::cells;
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 
 /// The name of the profile in a sweep's directory.
 pub const PROFILE: &str = "cover.out";
@@ -100,8 +100,8 @@ pub fn profile(code: &CodeCoverage) -> String {
 /// The section of a report: each package, and in it each function, the least covered first.
 pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
-        let numbers = ["runs at least", "lines", "never executed"].map(Column::number);
-        let mut table = Table::new([Column::text("function")].into_iter().chain(numbers));
+        let mut table =
+            Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
         let own = code.functions.iter().filter(|it| it.1.package == package).map(|(name, it)| {
             let all: Share = it.lines.values().flat_map(BTreeMap::values).copied().collect();
             (name.trim_start_matches(package), it.runs, all.lines, all.lines - all.executed)

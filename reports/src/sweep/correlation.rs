@@ -4,18 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::Markup;
 
 use super::results::SeedResult;
 use crate::cells;
 use crate::render::html::grouped;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
 use detsim_record::words::counted;
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
 /// Significance level: a spurious correlation is expected once in this many sweeps.
-const ACCIDENT: f64 = 20.0;
+const SWEEPS_PER_FALSE_POSITIVE: f64 = 20.0;
 
 /// A feature that is more common in a failure's runs than in passing runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
     let passed = &passed.traits;
     let names: BTreeSet<&String> = failed.values().flat_map(|it| it.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
-    let least = (ACCIDENT * names.len() as f64).ln();
+    let least = (SWEEPS_PER_FALSE_POSITIVE * names.len() as f64).ln();
     let all = failed.iter().map(|(signature, &Sample { runs: count, ref traits })| {
         let mut common: Vec<(f64, CorrelatedFeature<'_>)> = Vec::new();
         for (name, &failed) in traits {
@@ -128,12 +128,7 @@ pub fn summary(runs: &Traits) -> String {
 
 /// The HTML section.
 pub fn section(runs: &Traits) -> Markup {
-    let mut table = Table::new([
-        Column::text("failure"),
-        Column::text("feature"),
-        Column::number("failing runs"),
-        Column::number("passing runs"),
-    ]);
+    let mut table = Table::new(["failure", "feature"]).numbers(["failing runs", "passing runs"]);
     let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
     for Correlation { signature, failed, passed, common } in shared(runs) {
         for (number, it) in common.iter().enumerate() {
@@ -141,18 +136,10 @@ pub fn section(runs: &Traits) -> Markup {
             table.row(cells![failure, it.name, share(it.failed, failed), share(it.passed, passed)]);
         }
     }
-    html! {
-        @if !table.is_empty() {
-            section {
-                h2 { "What failures share" }
-                p.rest {
-                    "Features that are significantly more common in failing runs than in "
-                    "passing runs."
-                }
-                (table)
-            }
-        }
-    }
+    table.section(
+        "What failures share",
+        "These features are significantly more common in failing runs than in passing runs.",
+    )
 }
 
 #[cfg(test)]

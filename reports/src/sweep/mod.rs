@@ -10,15 +10,15 @@ pub mod results;
 pub mod situations;
 pub mod swarm;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 
 use self::catalog::Catalog;
 use crate::cells;
 use crate::render::html::{self, address, document, grouped, prose, script};
-use crate::render::table::{Cell, Column, Table};
-use crate::summary::{Group, clock, groups, verdicts};
+use crate::render::table::{Cell, Table};
+use crate::summary::{Group, Totals, by_scenario_and_world, clock, groups};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
 use detsim_results::nights::test_title;
@@ -26,7 +26,7 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 pub(crate) const STYLE: &str = concat!(
-    include_str!("../render/common.css"),
+    include_str!("../render/base.css"),
     include_str!("../render/verdict.css"),
     include_str!("sweep.css")
 );
@@ -42,7 +42,7 @@ const SLOWEST: usize = 10;
 /// The report of many runs, ending with the sections in `last`. Links are the summaries' report
 /// paths.
 pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup) -> String {
-    document(title, STYLE, &body(title, runs, catalog, &[], (&catalog.demonstrations(), last)))
+    document(title, STYLE, &body(title, runs, catalog, &[], &catalog.demonstrations(), last))
 }
 
 /// The report body, with extra header `measurements`, and extra sections after the failures
@@ -52,7 +52,8 @@ fn body(
     runs: &[RunSummary],
     catalog: &Catalog,
     measurements: &[(&str, String)],
-    (second, last): (&Markup, &Markup),
+    second: &Markup,
+    last: &Markup,
 ) -> Markup {
     html! {
         (header(title, runs, measurements))
@@ -66,50 +67,36 @@ fn body(
 }
 
 fn app_goals(runs: &[RunSummary]) -> Markup {
-    let mut table = Table::new([Column::text("goal"), Column::number("runs")]);
+    let mut table = Table::new(["coverage goal"]).numbers(["runs"]);
     for (goal, count) in detsim_results::run_summary::app_goals(runs) {
         table.row_with_class((count == 0).then_some("never"), cells![goal, count]);
     }
-    html! {
-        @if !table.is_empty() {
-            section {
-                h2 { "Coverage goals of the applications" }
-                p.rest { "Conditions that the applications' assertions expect some run to reach, \
-                          and how many runs reached each." }
-                (table)
-            }
-        }
-    }
+    table.section(
+        "Coverage goals of the applications",
+        "The applications' assertions expect some run to reach each of these conditions. The table \
+     shows how many runs did.",
+    )
 }
 
 fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
-    let worst = runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped).name();
-    let sum = |of: fn(&RunSummary) -> u64| runs.iter().map(of).sum::<u64>();
+    let totals = Totals::of(runs);
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
     let mut measurements = vec![
-        ("runs", grouped(runs.len() as u64)),
+        ("runs", grouped(totals.runs)),
         ("scenarios", grouped(scenarios.len() as u64)),
-        ("operations", grouped(sum(|run| run.operations))),
-        (clock(runs), format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
-        ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
+        ("operations", grouped(totals.operations)),
+        (clock(runs), format!("{} s", seconds(totals.simulated_ns, 1))),
+        ("cpu", format!("{} s", seconds(totals.cpu_ns, 2))),
     ];
     let servers: BTreeSet<String> = runs.iter().flat_map(RunSummary::tested).collect();
     measurements.extend(servers.into_iter().map(|server| ("server", server)));
     html! {
         header {
-            span class={ "verdict " (worst) } { (verdicts(&counts(runs.iter()))) }
+            span class={ "verdict " (totals.worst().name()) } { (totals.verdicts()) }
             h1 { (title) }
             (html::measurements(&[&measurements[..], more].concat()))
         }
     }
-}
-
-fn counts<'a>(runs: impl Iterator<Item = &'a RunSummary>) -> BTreeMap<Verdict, u64> {
-    let mut counts = BTreeMap::new();
-    for run in runs {
-        *counts.entry(run.verdict).or_default() += 1;
-    }
-    counts
 }
 
 fn failures(runs: &[RunSummary]) -> Markup {
@@ -165,9 +152,7 @@ fn failure(group: &Group<'_>) -> Markup {
 
 fn failed_runs(runs: &[&RunSummary]) -> Table {
     let time = format!("{} s", clock(runs.iter().copied()));
-    let names = ["scenario", "world"].map(Column::text);
-    let numbers = ["seed", "operations", time.as_str()].map(Column::number);
-    let mut table = Table::new(names.into_iter().chain(numbers));
+    let mut table = Table::new(["scenario", "world"]).numbers(["seed", "operations", &time]);
     for run in runs {
         let seed = Cell::from(run.seed.to_string()).link(run.html_report.as_deref());
         let simulated = seconds(run.simulated_ns, 1);
@@ -182,28 +167,26 @@ fn scenario(run: &RunSummary) -> Cell {
 }
 
 fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
-    let mut rows: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
-    for run in runs {
-        rows.entry((&run.scenario, &run.world)).or_default().push(run);
-    }
-    let names = ["scenario", "world", "verdict", "seeds"].map(Column::text);
     let time = format!("{} s", clock(runs));
-    let numbers = ["runs", "operations", time.as_str(), "cpu s"].map(Column::number);
-    let mut table = Table::new(names.into_iter().chain(numbers));
-    for ((scenario, world), mut runs) in rows {
+    let mut table = Table::new(["scenario", "world", "verdict", "seeds"]).numbers([
+        "runs",
+        "operations",
+        &time,
+        "cpu s",
+    ]);
+    for ((scenario, world), mut runs) in by_scenario_and_world(runs) {
         runs.sort_by_key(|run| run.seed);
-        let counts = counts(runs.iter().copied());
-        let worst = counts.last_key_value().map_or(Verdict::Skipped, |(it, _)| *it);
-        let sum = |of: fn(&RunSummary) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
+        let totals = Totals::of(runs.iter().copied());
+        let worst = totals.worst();
         let row = cells![
             Cell::from(test_title(scenario)).markup(catalog.describe(scenario)).class("name"),
             world,
-            Cell::from(verdicts(&counts)).class(worst.name()),
-            Cell::default().markup(seeds(&runs, &counts)),
-            runs.len() as u64,
-            sum(|run| run.operations),
-            seconds(sum(|run| run.simulated_ns), 1),
-            seconds(sum(|run| run.cpu_ns), 2),
+            Cell::from(totals.verdicts()).class(worst.name()),
+            Cell::default().markup(seeds(&runs, &totals)),
+            totals.runs,
+            totals.operations,
+            seconds(totals.simulated_ns, 1),
+            seconds(totals.cpu_ns, 2),
         ];
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
         let quiet = runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
@@ -223,11 +206,11 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
 }
 
 /// A cell for each seed, or proportions where there are too many.
-fn seeds(runs: &[&RunSummary], counts: &BTreeMap<Verdict, u64>) -> Markup {
+fn seeds(runs: &[&RunSummary], totals: &Totals) -> Markup {
     html! {
         span.cells {
             @if runs.len() > CELLS_MAX {
-                @for (verdict, count) in counts.iter().rev() {
+                @for (verdict, count) in totals.by_verdict.iter().rev() {
                     i class={ "part " (verdict.name()) } style={ "flex-grow:" (count) }
                         title={ (count) " " (verdict.name()) } {}
                 }
@@ -244,16 +227,11 @@ fn seeds(runs: &[&RunSummary], counts: &BTreeMap<Verdict, u64>) -> Markup {
 fn slowest(runs: &[RunSummary]) -> Markup {
     let mut costly: Vec<&RunSummary> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
     costly.sort_by_key(|run| std::cmp::Reverse(run.cpu_ns));
-    let mut table = Table::new([
-        Column::text("scenario"),
-        Column::text("world"),
-        Column::number("seed"),
-        Column::text("verdict"),
-        Column::number("cpu s"),
-        Column::number(format!("{} s", clock(runs))),
-        Column::number("operations"),
-        Column::text("replay"),
-    ]);
+    let mut table = Table::new(["scenario", "world"])
+        .numbers(["seed"])
+        .texts(["verdict"])
+        .numbers(["cpu s", &format!("{} s", clock(runs)), "operations"])
+        .texts(["replay"]);
     for run in costly.into_iter().take(SLOWEST) {
         table.row(cells![
             scenario(run),

@@ -1,10 +1,10 @@
 //! The matrix of how many runs of a sweep were in two states at once.
 
-use maud::{Markup, html};
+use maud::Markup;
 
 use super::requests::Reached;
 use super::swarm::CoverageGoal;
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
 
 /// The name under which runs list two states that have met, or one that has occurred.
 fn name(states: &[CoverageGoal<'_>], one: usize, other: usize) -> String {
@@ -32,24 +32,17 @@ pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
 
 /// The matrix for a report.
 pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
-    let numbers = (1..=states.len()).map(|number| Column::number(number.to_string()));
-    let mut table = Table::new(["state", "meaning"].map(Column::text).into_iter().chain(numbers));
+    let mut table = Table::new(["state", "meaning"])
+        .numbers((1..=states.len()).map(|number| number.to_string()));
     for (row, state) in states.iter().enumerate() {
         let heading = Cell::from(format!("{}. {}", row + 1, state.name)).class("name");
         let cells = (0..states.len()).map(|column| reached.cell(&name(states, row, column)));
         table.row([heading, state.meaning.into()].into_iter().chain(cells));
     }
-    html! {
-        @if !table.is_empty() {
-            section {
-                h2 { "States that overlapped" }
-                p.rest {
-                    "Many bugs need two conditions at once. A cell counts the runs in which its two "
-                    "states held together while a write was in flight. The diagonal counts the runs "
-                    "with that state at all. A pair that never met was not tested."
-                }
-                (table)
-            }
-        }
-    }
+    table.section(
+        "States that overlapped",
+        "Many bugs need two conditions at once. A cell counts the runs in which both of its states \
+     held while a write was in flight. The diagonal counts the runs in which the state occurred \
+     at all. A pair that never overlapped was not tested.",
+    )
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::Markup;
 
-use crate::render::table::{self, Cell, Column};
+use crate::render::table::{self, Cell};
 use detsim_results::run_summary::RunSummary;
 
 /// The table's rows and columns.
@@ -65,23 +65,15 @@ impl Reached {
 
     /// The table for a report.
     pub fn section(&self, table: &Table<'_>) -> Markup {
-        let endings = table.endings.iter().map(|ending| Column::number(*ending));
-        let mut shown = table::Table::new([Column::text("request")].into_iter().chain(endings));
+        let mut shown = table::Table::new(["request"]).numbers(table.endings.iter().copied());
         for request in &table.requests {
             let cell = |ending: &&str| self.cell(&format!("{request}: {ending}"));
-            shown.row([Cell::from(*request)].into_iter().chain(table.endings.iter().map(cell)));
+            shown.labelled_row(*request, table.endings.iter().map(cell));
         }
-        html! {
-            @if !shown.is_empty() {
-                section {
-                    h2 { "Requests" }
-                    p.rest {
-                        "Requests by outcome: the number of runs, and the first such run. "
-                        "An outcome that never occurred was not tested."
-                    }
-                    (shown)
-                }
-            }
-        }
+        shown.section(
+            "Requests",
+            "Each cell counts the runs in which a request had that outcome, and its tooltip names \
+         the first such run. An outcome that never occurred was not tested.",
+        )
     }
 }

@@ -86,7 +86,8 @@ impl Results {
         self.obligations.add(&obligations);
         for (profile, is_reached) in subjects {
             let (reached, seeds) = self.subjects.entry(profile).or_default();
-            (*reached, *seeds) = (*reached + u64::from(is_reached), *seeds + 1);
+            *reached += u64::from(is_reached);
+            *seeds += 1;
         }
         for feature in features {
             let tally = self.features.entry(feature).or_default();

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use crate::cells;
-use crate::render::table::{Column, Table};
+use crate::render::table::Table;
 
 /// What became of the runs that met a situation. The rest failed, or are undecided.
 #[derive(Clone, Copy, Default, Serialize)]
@@ -25,7 +25,7 @@ pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
     for (run, met) in runs.iter().filter_map(|run| Some((run, run.situations.as_ref()?))) {
         for situation in Situation::ALL {
             let counts = all.entry(*situation).or_default();
-            if met.contains(situation) && is_aimed(met) {
+            if met.contains(situation) && has_reached_an_app(met) {
                 counts.runs += 1;
                 let passed =
                     if run.warnings.is_empty() { &mut counts.survived } else { &mut counts.warned };
@@ -37,19 +37,14 @@ pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
 }
 
 /// Whether some fault has reached an application, and not only the cluster.
-fn is_aimed(met: &[Situation]) -> bool {
+fn has_reached_an_app(met: &[Situation]) -> bool {
     met.iter().any(|it| *it != Situation::AnyFault)
 }
 
 /// The situations that were met, and sentences about the rest.
 fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
-    let mut table = Table::new([
-        Column::text("the applications met"),
-        Column::number("runs"),
-        Column::number("survived"),
-        Column::number("warned"),
-        Column::number("not passed"),
-    ]);
+    let mut table =
+        Table::new(["the applications met"]).numbers(["runs", "survived", "warned", "not passed"]);
     let mut never = Vec::new();
     for (situation, Counts { runs, survived, warned }) in counts(runs) {
         match runs {

@@ -8,10 +8,11 @@ use maud::{Markup, html};
 
 use super::requests;
 use super::results::{FeatureTally, Results};
-use super::{body, code, correlation, counts, overlaps};
+use super::{body, code, correlation, overlaps};
 use crate::cells;
 use crate::render::html::{document, grouped, prose};
-use crate::render::table::{Cell, Column, Table};
+use crate::render::table::{Cell, Table};
+use crate::summary::Totals;
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
 
@@ -47,8 +48,8 @@ pub fn reached<'a>(
     coverage: &[CoverageGoal<'a>],
 ) -> Vec<(CoverageGoal<'a>, u64)> {
     let counts = results.goals.counts();
-    let count = |aim: &CoverageGoal<'_>| counts.get(aim.name).copied().unwrap_or(0);
-    coverage.iter().map(|aim| (*aim, count(aim))).collect()
+    let count = |goal: &CoverageGoal<'_>| counts.get(goal.name).copied().unwrap_or(0);
+    coverage.iter().map(|goal| (*goal, count(goal))).collect()
 }
 
 /// Lines for the terminal on rate, repetitions and coverage. Only the report names the gaps.
@@ -116,16 +117,15 @@ pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
 
 /// The sweep as a JSON object: figures, goals with counts, and those that were never reached.
 pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Value {
-    let verdicts: BTreeMap<&str, u64> =
-        counts(results.runs.iter()).into_iter().map(|(it, count)| (it.name(), count)).collect();
+    let verdicts = Totals::of(&results.runs).by_verdict;
     let mut signatures: BTreeMap<&str, u64> = BTreeMap::new();
     for run in results.runs.iter().filter(|run| run.has_failed()) {
         *signatures.entry(run.failure()).or_default() += 1;
     }
     let reached = reached(results, &coverage.goals);
     let goals: BTreeMap<&str, u64> =
-        reached.iter().map(|(aim, count)| (aim.name, *count)).collect();
-    let never = reached.iter().filter(|(_, count)| *count == 0).map(|(aim, _)| aim.name);
+        reached.iter().map(|(goal, count)| (goal.name, *count)).collect();
+    let never = reached.iter().filter(|(_, count)| *count == 0).map(|(goal, _)| goal.name);
     let obligations = results.obligations.listing(&coverage.rules);
     let mut line = serde_json::json!({
         "seeds": results.runs.iter().map(|run| run.seed).collect::<BTreeSet<_>>().len(),
@@ -191,17 +191,12 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     document(
         title,
         super::STYLE,
-        &body(title, &results.runs, &super::Catalog::default(), &more, (&own, &last)),
+        &body(title, &results.runs, &super::Catalog::default(), &more, &own, &last),
     )
 }
 
 fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
-    let mut table = Table::new([
-        Column::text("goal"),
-        Column::text("meaning"),
-        Column::number("seeds"),
-        Column::number("per 1000"),
-    ]);
+    let mut table = Table::new(["coverage goal", "meaning"]).numbers(["seeds", "per 1000"]);
     for (goal, count) in reached {
         let never = (*count == 0).then_some("never");
         let shown = never.map_or_else(|| Cell::from(*count), Cell::from);
@@ -209,18 +204,11 @@ fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
         let name = Cell::from(goal.name).class("name");
         table.row_with_class(never, cells![name, goal.meaning, shown, share]);
     }
-    html! {
-        @if !table.is_empty() {
-            section {
-                h2 { "Goals" }
-                p.rest {
-                    "Conditions that a long sweep should sometimes reach. "
-                    "A goal that no seed reaches is a coverage gap, not a failure."
-                }
-                (table)
-            }
-        }
-    }
+    table.section(
+        "Goals",
+        "A long sweep should reach each of these conditions at least once. A coverage goal that no \
+     seed reaches is a gap in the testing, not a failure.",
+    )
 }
 
 /// A feature's sort key: the text before its trailing number, then the number.
@@ -236,21 +224,13 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
 /// How many seeds had a feature, how many of these failed, and what they cost.
 fn features(results: &Results) -> Markup {
     let rows = results.features.iter().map(|(feature, tally)| (by_number(feature), *tally));
-    let numbers = ["seeds", "failed", "per 1000", "cpu s per seed"].map(Column::number);
-    let mut table = Table::new([Column::text("feature")].into_iter().chain(numbers));
+    let mut table =
+        Table::new(["feature"]).numbers(["seeds", "failed", "per 1000", "cpu s per seed"]);
     for ((.., feature), FeatureTally { seeds, failed, cpu_ns }) in BTreeMap::from_iter(rows) {
         let cost = seconds(cpu_ns / seeds, 2);
         table.row(cells![feature, seeds, failed, failed * 1_000 / seeds, cost]);
     }
-    html! {
-        @if !table.is_empty() {
-            section {
-                h2 { "Features" }
-                p.rest { "Failure rate by feature. Look at the outliers first." }
-                (table)
-            }
-        }
-    }
+    table.section("Features", "Failure rate by feature. Look at the outliers first.")
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use detsim_record::Located;
+
 use crate::{Deployment, Guess, Member, Topic, Unreadable, url};
 
 /// A cipher suite of TLS 1.2 that works with the Ed25519 keys of stand-in certificates.
@@ -61,15 +63,10 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
         for (flag, rule, why) in RULES {
             if let Some(value) = member.get(flag).and_then(|it| rule(&it)) {
                 let what = change(member, flag, &value, why);
-                let settled_by = "Try that setting on one member.".to_owned();
-                match *why {
-                    FOR_LOGS => changes.push(what),
-                    _ => guesses.push(Guess {
-                        topic: Topic::Host,
-                        what,
-                        settled_by,
-                        values: String::new(),
-                    }),
+                if *why == FOR_LOGS {
+                    changes.push(what.to_string());
+                } else {
+                    guesses.push(Guess::new(Topic::Host, what, "Try that setting on one member."));
                 }
             }
         }
@@ -85,12 +82,9 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
             let kept: Vec<String> =
                 given.iter().filter(|url| is_tcp(url) && seen.insert(*url)).cloned().collect();
             if kept.len() < given.len() {
-                deployment.changes.push(change(
-                    member,
-                    flag,
-                    &kept.join(","),
-                    "the sandbox has only TCP over IPv4",
-                ));
+                let what =
+                    change(member, flag, &kept.join(","), "the sandbox has only TCP over IPv4");
+                deployment.changes.push(what.to_string());
             }
         }
     }
@@ -129,23 +123,24 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
                     own.replace(&format!(":{inner}"), &format!(":{outer}")),
                     member.list(flag).join(",")
                 );
-                changes.push(change(member, flag, &both, "the container publishes that port"));
+                changes.push(
+                    change(member, flag, &both, "the container publishes that port").to_string(),
+                );
             }
         }
     }
 }
 
 /// Sets or removes a flag, and says so.
-fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> String {
-    let (place, name) = member
-        .setting(flag)
-        .map_or((member.place.clone(), flag.to_owned()), |it| (it.place.clone(), it.spelled()));
+fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
+    let place = member.place_of(flag);
+    let name = member.setting(flag).map_or(flag.to_owned(), |setting| setting.spelled());
     if value.is_empty() {
         member.remove(flag);
-        return format!("{place}: {name} is left out, because {why}.");
+        return place.locate(format!("{name} is left out, because {why}."));
     }
     member.set(flag, value);
-    format!("{place}: {name} is changed to {value}, because {why}.")
+    place.locate(format!("{name} is changed to {value}, because {why}."))
 }
 
 /// The first address of `10.0.0.0/16` that no member has.
@@ -181,8 +176,8 @@ fn replace_ipv6(deployment: &mut Deployment) {
 /// Members whose peer URLs are different ports of one loopback run on one machine. In the sandbox
 /// each has a host of its own, so they get an address in common.
 fn share_loopback(deployment: &mut Deployment) {
-    let urls = deployment.members.iter().flat_map(|it| it.list("initial-advertise-peer-urls"));
-    let local = BTreeSet::from_iter(urls.filter(|it| url::is_loopback(url::host(it))));
+    let urls = deployment.members.iter().flat_map(|it| it.peer_urls());
+    let local = BTreeSet::from_iter(urls.filter(|it| url::has_loopback_host(it)));
     if local.len() > 1 {
         let address = free_address(deployment).to_string();
         let pairs = ["127.0.0.1", "localhost"].map(|old| (old.to_owned(), address.clone()));
@@ -212,22 +207,22 @@ fn assign_addresses(deployment: &mut Deployment) {
             member.hosts().into_iter().filter(|it| url::is_routable(it)).collect();
         // An address that it only advertises to clients may be another's, or that of a load
         // balancer.
-        let is_its_own = |host: &&String| {
+        let belongs_to_member = |host: &&String| {
             ["listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"]
                 .iter()
                 .any(|flag| member.list(flag).iter().any(|it| url::host(it) == *host))
                 || !shared.contains(*host)
         };
-        for address in
-            Vec::from_iter(routable.iter().filter(is_its_own).filter_map(|host| host.parse().ok()))
-        {
+        for address in Vec::from_iter(
+            routable.iter().filter(belongs_to_member).filter_map(|host| host.parse().ok()),
+        ) {
             member.addresses.extend((!member.addresses.contains(&address)).then_some(address));
         }
         if member.addresses.is_empty() {
             member.addresses.push(free);
         }
-        let own = member.listed().into_iter().filter(|(name, _)| *name == member.name());
-        let names = routable.into_iter().chain(own.map(|(_, url)| url::host(&url).to_owned()));
+        let own = member.own_entry().map(|url| url::host(&url).to_owned());
+        let names = routable.into_iter().chain(own);
         let names = names.filter(|it| url::is_routable(it) && it.parse::<Ipv4Addr>().is_err());
         // Compose resolves only the names of services, unless a name is one of a wider DNS.
         let is_known = |name: &String| member.aliases.is_none() || name.contains('.');

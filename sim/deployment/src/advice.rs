@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use detsim_record::Located;
+
 use crate::{Place, Setting};
 
 /// The part of a cluster's life that a guess or a mistake concerns.
@@ -40,7 +42,7 @@ pub struct Guess {
     /// What it concerns.
     pub topic: Topic,
     /// What is not known, as a sentence that begins with its place.
-    pub what: String,
+    pub what: Located,
     /// What would settle it, as a sentence.
     pub settled_by: String,
     /// The values of the settings that it names, if `what` leaves them out.
@@ -48,10 +50,14 @@ pub struct Guess {
 }
 
 impl Guess {
-    /// Whether two guesses are about the same, though perhaps in different files.
+    /// A guess that names no settings.
+    pub fn new(topic: Topic, what: impl Into<Located>, settled_by: &str) -> Guess {
+        Guess { topic, what: what.into(), settled_by: settled_by.to_owned(), values: String::new() }
+    }
+
+    /// Whether two guesses differ at most in their place.
     pub fn is_like(&self, other: &Guess) -> bool {
-        let [own, others] = [self, other].map(|it| it.what.split_once(": ").map(|(_, rest)| rest));
-        own == others && self.values == other.values
+        self.what.text == other.what.text && self.values == other.values
     }
 }
 
@@ -78,7 +84,7 @@ pub struct Remedy {
     /// The same as changes of the files, as far as it is one.
     pub edits: Vec<Edit>,
     /// What an operator must do besides, in order.
-    pub procedure: Vec<String>,
+    pub procedure: Vec<Located>,
 }
 
 /// A change of a configuration.
@@ -105,7 +111,7 @@ impl Remedy {
 
     /// The same with one more thing to do.
     #[must_use]
-    pub fn then(mut self, sentence: impl Into<String>) -> Remedy {
+    pub fn then(mut self, sentence: impl Into<Located>) -> Remedy {
         self.procedure.push(sentence.into());
         self
     }
@@ -118,21 +124,21 @@ impl fmt::Display for Problem {
 }
 
 impl Place {
-    pub(crate) fn doubt(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
+    pub(crate) fn warn(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
         Problem { place: self.clone(), what: what.into(), remedy, ..Problem::default() }
     }
 
     pub(crate) fn reject(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
-        Problem { is_fatal: true, ..self.doubt(what, remedy) }
+        Problem { is_fatal: true, ..self.warn(what, remedy) }
     }
 
     pub(crate) fn guess(&self, topic: Topic, what: &str, settled_by: &str) -> Guess {
-        Guess {
-            topic,
-            what: format!("{self}: {what}"),
-            settled_by: settled_by.to_owned(),
-            values: String::new(),
-        }
+        Guess::new(topic, self.locate(what), settled_by)
+    }
+
+    /// Attaches this place to some sentences.
+    pub fn locate(&self, text: impl Into<String>) -> Located {
+        Located { file: self.file.clone(), line: self.line, text: text.into() }
     }
 
     /// The edit that replaces the first `old` from this line on.

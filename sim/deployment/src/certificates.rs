@@ -1,6 +1,7 @@
 //! Reads the names, usages, lifetimes and issuers of certificates, from which a scenario issues
 //! stand-ins. For a file that is not found, it assumes a certificate that fits.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use x509_parser::certificate::X509Certificate;
@@ -61,6 +62,19 @@ fn common_name(name: &X509Name<'_>) -> String {
     name.iter_common_name().find_map(|it| it.as_str().ok()).unwrap_or_default().to_owned()
 }
 
+/// The DNS name or IP address in a subject alternative name.
+fn host_of(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => name.is_ascii().then(|| name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
+            Some(v4.or(v6).ok()?.to_string())
+        }
+        _ => None,
+    }
+}
+
 fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     let named = |name: &X509Name<'_>| (Identity(name.as_raw().to_vec(), None), common_name(name));
     let mut subject = named(it.subject());
@@ -84,20 +98,7 @@ fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
                 certificate.usages.extend(usages.iter().filter(|it| it.0).map(|it| it.1));
             }
             ParsedExtension::SubjectAlternativeName(names) => {
-                certificate.names.extend(names.general_names.iter().filter_map(
-                    |name| match *name {
-                        GeneralName::DNSName(name) => name.is_ascii().then(|| name.to_owned()),
-                        GeneralName::IPAddress(bytes) => {
-                            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-                            Some(
-                                v4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from))
-                                    .ok()?
-                                    .to_string(),
-                            )
-                        }
-                        _ => None,
-                    },
-                ));
+                certificate.names.extend(names.general_names.iter().filter_map(host_of));
             }
             _ => {}
         }
@@ -206,7 +207,7 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
 /// Makes up the certificates and trusted authorities whose files were not read.
 pub fn assume_missing(deployment: &mut Deployment) {
     let Deployment { members, authorities, guesses, .. } = deployment;
-    let mut assumed = Vec::new();
+    let mut assumed = BTreeSet::new();
     for member in members.iter_mut() {
         for (flag, key, side) in PAIRS {
             let (Some(path), Some(key_path), None) =
@@ -220,33 +221,26 @@ pub fn assume_missing(deployment: &mut Deployment) {
             let issuer = trusted.unwrap_or_else(|| {
                 authority(authorities, &(Identity::default(), "assumed-ca".into()))
             });
-            let mut names: Vec<String> =
-                member.hosts().into_iter().filter(|it| it != "0.0.0.0").collect();
+            let mut names = BTreeSet::from_iter(member.hosts());
+            names.remove("0.0.0.0");
             names.extend(member.addresses.iter().map(ToString::to_string));
-            names.extend(
-                ["peer", "client"]
-                    .iter()
-                    .flat_map(|it| member.list(&format!("{it}-cert-allowed-hostname"))),
-            );
-            names.sort_unstable();
-            names.dedup();
+            names.extend(member.list("peer-cert-allowed-hostname"));
+            names.extend(member.list("client-cert-allowed-hostname"));
             let common_name =
                 member.list("peer-cert-allowed-cn").pop().unwrap_or_else(|| member.name());
-            assumed.push(path.clone());
+            assumed.insert(path.clone());
             member.certificates.push(Certificate {
                 path,
                 key_path,
                 common_name,
-                names,
+                names: Vec::from_iter(names),
                 issuer,
                 ..Certificate::default()
             });
         }
     }
-    let all = members.iter().flat_map(|it| &it.certificates);
-    let mut issuers: Vec<usize> = all.map(|it| it.issuer).collect();
-    issuers.sort_unstable();
-    issuers.dedup();
+    let all = members.iter().flat_map(|member| &member.certificates);
+    let issuers = Vec::from_iter(BTreeSet::from_iter(all.map(|certificate| certificate.issuer)));
     for member in members.iter_mut().filter(|_| !issuers.is_empty()) {
         for side in ["client", "peer"] {
             let system = (side == "peer" && member.certificate("peer-cert-file").is_some())
@@ -254,17 +248,15 @@ pub fn assume_missing(deployment: &mut Deployment) {
             if let Some(path) =
                 member.get(trust_flag(side)).or(system).filter(|it| member.trusted(it).is_none())
             {
-                assumed.push(path.clone());
+                assumed.insert(path.clone());
                 member.trusted.push(Trusted { path, authorities: issuers.clone() });
             }
         }
     }
     guesses.extend(members.iter().find_map(Member::reverse_lookup).filter(|_| members.len() > 1));
-    assumed.sort();
-    assumed.dedup();
     if members.iter().any(|member| !member.in_use().is_empty()) && !assumed.is_empty() {
-        let what =
-            format!("These files were not found, and are assumed to fit: {}.", assumed.join(", "));
+        let files = Vec::from_iter(assumed).join(", ");
+        let what = format!("These files were not found, and are assumed to fit: {files}.");
         let settled_by =
             "Put the certificates, without their keys, beside the configuration or below --root.";
         guesses.push(members[0].place.guess(Topic::Certificates, &what, settled_by));
@@ -314,14 +306,14 @@ impl Deployment {
                     None => problems.extend(
                         self.problems(member, side, certificate)
                             .iter()
-                            .map(|it| place.doubt(said(it), reissue(file))),
+                            .map(|it| place.warn(said(it), reissue(file))),
                     ),
                 }
             }
         }
         let expired = self.first_expiry().filter(|(_, days)| *days < 0);
         problems.extend(expired.map(|(file, _)| {
-            Place { file: file.clone(), line: 0 }.doubt(said("has expired"), reissue(&file))
+            Place { file: file.clone(), line: 0 }.warn(said("has expired"), reissue(&file))
         }));
         problems.sort();
         problems
@@ -349,9 +341,9 @@ impl Deployment {
         let key = if certificate.has_rsa_key { "_RSA_" } else { "_ECDSA_" };
         let suites =
             member.get("cipher-suites").filter(|it| it.contains("_WITH_") && !it.contains(key));
-        problems.extend(
-            suites.map(|_| "has a key that fits none of the cipher-suites of TLS 1.2".to_owned()),
-        );
+        if suites.is_some() {
+            problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
+        }
         let allowed = member.list("peer-cert-allowed-cn");
         if dials && !allowed.is_empty() && !allowed.contains(&certificate.common_name) {
             problems.push("has a common name that peer-cert-allowed-cn does not list".to_owned());
@@ -361,9 +353,12 @@ impl Deployment {
                 other.get(trust_flag(side)).and_then(|path| other.trusted(&path).cloned());
             dials && trusted.is_some_and(|it| !it.authorities.contains(&certificate.issuer))
         };
-        let doubter = self.members.iter().find(distrusts);
-        problems.extend(doubter.map(|doubter| {
-            format!("is signed by no authority in the peer-trusted-ca-file of {}", doubter.name())
+        let distrusting = self.members.iter().find(distrusts);
+        problems.extend(distrusting.map(|distrusting| {
+            format!(
+                "is signed by no authority in the peer-trusted-ca-file of {}",
+                distrusting.name()
+            )
         }));
         problems
     }
@@ -376,9 +371,8 @@ impl Member {
         let certificate =
             self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
         let mut own = self.hosts().into_iter().filter(|it| url::is_routable(it));
-        let skips = ["", "experimental-"]
-            .iter()
-            .any(|it| self.is_on(&format!("{it}peer-skip-client-san-verification")));
+        let skips = self.is_on("peer-skip-client-san-verification")
+            || self.is_on("experimental-peer-skip-client-san-verification");
         let has_wildcard = certificate.names.iter().any(|it| it.starts_with("*."));
         let needs_it = self.has_tls("peer")
             && has_wildcard

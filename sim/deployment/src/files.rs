@@ -175,11 +175,8 @@ impl Files {
 fn before_private_key(mut file: File) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut next = [0];
-    while file.read(&mut next)? == 1 {
+    while !bytes.ends_with(KEY_BEGINS.as_bytes()) && file.read(&mut next)? == 1 {
         bytes.push(next[0]);
-        if bytes.ends_with(KEY_BEGINS.as_bytes()) {
-            break;
-        }
     }
     Ok(bytes)
 }

@@ -34,6 +34,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::Value;
 use thiserror::Error;
 
 pub use self::advice::{Edit, Guess, Problem, Remedy, Topic};
@@ -206,10 +207,20 @@ impl Deployment {
     }
 }
 
+/// Calls `visit` on every string within a JSON value.
+fn for_each_string(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
+    match value {
+        Value::String(text) => visit(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| for_each_string(item, visit)),
+        Value::Object(keys) => keys.values_mut().for_each(|item| for_each_string(item, visit)),
+        _ => {}
+    }
+}
+
 /// The `initial-cluster` that lists these members.
 pub fn initial_cluster(members: &[Member]) -> String {
     let entries = members.iter().flat_map(|member| {
-        let urls = member.list("initial-advertise-peer-urls").into_iter();
+        let urls = member.peer_urls().into_iter();
         urls.map(|url| format!("{}={url}", member.name()))
     });
     entries.collect::<Vec<String>>().join(",")

@@ -14,7 +14,7 @@ use crate::access::Access;
 use crate::container::{Container, Volatile};
 use crate::files::Text;
 use crate::stand_ins::{Certificate, Trusted};
-use crate::{Edit, Launcher, Origin, Place, Setting, Source, url};
+use crate::{Edit, Launcher, Origin, Place, Setting, Source, for_each_string, url};
 
 /// The settings that all members of a cluster share, whatever their names.
 const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
@@ -149,7 +149,7 @@ impl Member {
     pub(crate) fn derive_peer_url(&mut self) {
         let flag = "initial-advertise-peer-urls";
         let listening =
-            self.list("listen-peer-urls").into_iter().find(|it| url::is_routable(url::host(it)));
+            self.list("listen-peer-urls").into_iter().find(|it| url::has_routable_host(it));
         if self.setting(flag).is_none()
             && let Some(url) = listening
         {
@@ -162,18 +162,27 @@ impl Member {
     pub(crate) fn assume_default_route(&mut self) {
         let flag = "initial-advertise-peer-urls";
         let is_open = self.list("listen-peer-urls").iter().any(|it| url::host(it) == "0.0.0.0");
-        let own = self.listed().into_iter().find(|(name, _)| *name == self.name());
-        if let Some((_, own)) = own.filter(|_| is_open && self.setting(flag).is_none())
-            && url::is_routable(url::host(&own))
+        if let Some(own) = self.own_entry().filter(|_| is_open && self.setting(flag).is_none())
+            && url::has_routable_host(&own)
             && url::is_alike(&own, &self.peer_url())
         {
             self.infer(flag, &own, Origin::Assumed);
         }
     }
 
+    /// The URL under which the member's own `initial-cluster` lists it.
+    pub(crate) fn own_entry(&self) -> Option<String> {
+        self.listed().into_iter().find(|(name, _)| *name == self.name()).map(|(_, url)| url)
+    }
+
+    /// The URLs that the member advertises to its peers.
+    pub(crate) fn peer_urls(&self) -> Vec<String> {
+        self.list("initial-advertise-peer-urls")
+    }
+
     /// The URL that it advertises to peers first.
     pub fn peer_url(&self) -> String {
-        self.list("initial-advertise-peer-urls").remove(0)
+        self.peer_urls().remove(0)
     }
 
     pub(crate) fn flags_and_variables(&self) -> Flags {
@@ -229,7 +238,7 @@ impl Member {
     /// Whether it is meant only for clients on its own host.
     pub fn is_local(&self) -> bool {
         let urls = [self.list("listen-client-urls"), self.list("advertise-client-urls")].concat();
-        urls.iter().all(|it| it.starts_with("unix") || url::is_loopback(url::host(it)))
+        urls.iter().all(|it| it.starts_with("unix") || url::has_loopback_host(it))
     }
 
     /// Whether it uses TLS on its port for `client` or `peer`.
@@ -269,47 +278,35 @@ impl Member {
         {
             value.clone_into(&mut known.value);
         } else {
-            let place = self.place.clone();
-            let name = flag.to_owned();
-            let value = value.to_owned();
-            self.given.push(Setting { place, source: Source::Flag, name, value });
+            self.given.push(Setting::flag_at(self.place.clone(), flag, value));
         }
     }
 
     /// Removes a flag from all sources.
     pub fn remove(&mut self, flag: &str) {
         self.given.retain(|it| flags::setting(&it.name) != flag);
-        self.file
-            .iter_mut()
-            .for_each(|(_, keys)| keys.retain(|key, _| !key.eq_ignore_ascii_case(flag)));
+        if let Some((_, keys)) = &mut self.file {
+            keys.retain(|key, _| !key.eq_ignore_ascii_case(flag));
+        }
     }
 
     /// Replaces names and addresses in its settings. The shared ones stay unless `is_global`.
     pub(crate) fn replace(&mut self, pairs: &[(String, String)], is_global: bool) {
         let is_changed = |name: &str| is_global || !SHARED.contains(&&*flags::setting(name));
-        for setting in self
-            .given
-            .iter_mut()
-            .chain(&mut self.launcher.tool_variables)
-            .filter(|it| is_changed(&it.name))
-        {
-            setting.value = url::replace(&setting.value, pairs);
+        let mut replace = |text: &mut String| *text = url::replace(text, pairs);
+        let settings = self.given.iter_mut().chain(&mut self.launcher.tool_variables);
+        for setting in settings.filter(|setting| is_changed(&setting.name)) {
+            replace(&mut setting.value);
         }
         let keys = self.file.iter_mut().flat_map(|(_, keys)| keys);
-        keys.filter(|(key, _)| is_changed(key)).for_each(|(_, value)| replace_in(value, pairs));
-        self.certificates.iter_mut().for_each(|it| it.replace(pairs));
-        self.trusted.iter_mut().for_each(|it| it.path = url::replace(&it.path, pairs));
-        self.required.iter_mut().for_each(|path| *path = url::replace(path, pairs));
-        self.hostname = self.hostname.as_ref().map(|name| url::replace(name, pairs));
-    }
-}
-
-fn replace_in(value: &mut Value, pairs: &[(String, String)]) {
-    match value {
-        Value::String(text) => *text = url::replace(text, pairs),
-        Value::Array(items) => items.iter_mut().for_each(|it| replace_in(it, pairs)),
-        Value::Object(keys) => keys.values_mut().for_each(|it| replace_in(it, pairs)),
-        _ => {}
+        for (_, value) in keys.filter(|(key, _)| is_changed(key)) {
+            for_each_string(value, &mut replace);
+        }
+        for Certificate { path, key_path, common_name, names, .. } in &mut self.certificates {
+            names.iter_mut().chain([path, key_path, common_name]).for_each(replace);
+        }
+        let trusted = self.trusted.iter_mut().map(|trusted| &mut trusted.path);
+        trusted.chain(&mut self.required).chain(&mut self.hostname).for_each(replace);
     }
 }
 

@@ -18,20 +18,22 @@ pub fn complete(
 ) -> Result<(), Unreadable> {
     name_hosts(deployment);
     deployment.members.sort_by_key(|member| member.listed().len());
-    refuse_twins(&deployment.members)?;
+    refuse_duplicates(&deployment.members)?;
     join(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
     let is_pattern = before.iter().any(|it| it.is_derived);
     let listed = match pattern.needs_data() {
-        true => before.iter().filter(|_| is_pattern).map(|it| (it.name(), it.peer_url())).collect(),
+        true if is_pattern => {
+            before.iter().map(|member| (member.name(), member.peer_url())).collect()
+        }
+        true => Vec::new(),
         false => pattern.listed(),
     };
     // The replicas of a StatefulSet are all there.
     for (name, peer_url) in listed.iter().filter(|_| pattern.references.is_empty()) {
-        let is_it = |member: &Member| {
-            member.name() == *name || member.list("initial-advertise-peer-urls").contains(peer_url)
-        };
-        if !deployment.members.iter().any(is_it) {
+        let is_listed_member =
+            |member: &Member| member.name() == *name || member.peer_urls().contains(peer_url);
+        if !deployment.members.iter().any(is_listed_member) {
             derive(deployment, &pattern, name, peer_url)?;
         }
     }
@@ -41,7 +43,7 @@ pub fn complete(
         .members
         .sort_by_key(|member| (member.joins(), position(member).unwrap_or(usize::MAX)));
     let named = deployment.members.len();
-    let size = size.unwrap_or(deployment.members.len());
+    let size = size.unwrap_or(named);
     if size < named {
         return pattern
             .place
@@ -71,9 +73,9 @@ pub fn complete(
         deployment.members[index].infer("initial-cluster", &listed, Origin::Derived);
         deployment.members[index].infer("initial-cluster-state", "existing", Origin::Derived);
     }
-    deployment.changes.extend(
-        (named < size).then(|| "The further members join one by one, as with kubeadm.".to_owned()),
-    );
+    if named < size {
+        deployment.changes.push("The further members join one by one, as with kubeadm.".to_owned());
+    }
     Ok(())
 }
 
@@ -89,7 +91,7 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
         && first.references.is_empty()
         && first.launcher.kind != LauncherKind::Rancher
         && (first.joins() || first.setting("initial-cluster").is_none())
-        && url::is_routable(url::host(&first.peer_url()));
+        && url::has_routable_host(&first.peer_url());
     let guess = |what, settled_by| first.place.guess(Topic::EmptyDisk, what, settled_by);
     if has_joined {
         let what =
@@ -113,7 +115,7 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
         return Ok(());
     }
     members.iter_mut().for_each(Member::derive_peer_url);
-    if let Some(member) = members.iter().find(|it| !url::is_routable(url::host(&it.peer_url()))) {
+    if let Some(member) = members.iter().find(|it| !url::has_routable_host(&it.peer_url())) {
         return member.place.refuse(
             "this member lists no peer, and no peer can reach it: rehearse each cluster by itself",
         );
@@ -150,7 +152,7 @@ fn name_hosts(deployment: &mut Deployment) {
     }
 }
 
-fn refuse_twins(members: &[Member]) -> Result<(), Unreadable> {
+fn refuse_duplicates(members: &[Member]) -> Result<(), Unreadable> {
     let is_same = |one: &Member, other: &Member| {
         one.name() == other.name()
             && one.peer_url() == other.peer_url()
@@ -159,10 +161,10 @@ fn refuse_twins(members: &[Member]) -> Result<(), Unreadable> {
             || one.place == other.place && one.references.is_empty()
     };
     for (index, member) in members.iter().enumerate() {
-        if let Some(twin) = members[..index].iter().find(|it| is_same(it, member)) {
+        if let Some(duplicate) = members[..index].iter().find(|it| is_same(it, member)) {
             return member.place.refuse(format!(
                 "{} already describes the member {}",
-                twin.place,
+                duplicate.place,
                 member.name()
             ));
         }
@@ -196,7 +198,7 @@ fn derive(
 ) -> Result<(), Unreadable> {
     let own = pattern.peer_url();
     let is_beside = url::host(&own) == url::host(url);
-    if !is_beside && !url::is_routable(url::host(&own)) {
+    if !is_beside && !url::has_routable_host(&own) {
         return pattern.place.refuse(format!(
             "its initial-cluster lists {name} at {url}, which cannot be derived from its own peer \
              URL {own}: pass a file for each member"
@@ -204,7 +206,9 @@ fn derive(
     }
     let mut pairs =
         vec![(pattern.name(), name.to_owned()), (url::host(&own).into(), url::host(url).into())];
-    pairs.extend(other_ports(pattern, url, deployment.members.len()).filter(|_| is_beside));
+    if is_beside {
+        pairs.extend(other_ports(pattern, url, deployment.members.len()));
+    }
     pairs.retain(|(old, new)| old != new);
     for other in pattern.hosts().into_iter().skip(1).filter(|it| url::is_routable(it)) {
         pairs.extend(unused(deployment, &other).map(|address| (other, address)));
@@ -212,11 +216,9 @@ fn derive(
     let mut member =
         Member { addresses: Vec::new(), aliases: None, is_derived: true, ..pattern.clone() };
     member.replace(&pairs, pattern.needs_data());
-    member
-        .container
-        .iter_mut()
-        .filter(|_| is_beside)
-        .for_each(|container| container.published.clear());
+    if is_beside && let Some(container) = &mut member.container {
+        container.published.clear();
+    }
     // A certificate that names other members too is one file for all, and must name this one
     // itself.
     let others: Vec<String> =
@@ -229,10 +231,12 @@ fn derive(
     }
     pairs.dedup();
     let replaced: Vec<String> = pairs.iter().map(|(old, new)| format!("{new} for {old}")).collect();
-    let names = |member: &Member| {
-        member.certificates.iter().map(|certificate| certificate.names.clone()).collect::<Vec<_>>()
-    };
-    let also = if names(&member) == names(pattern) { "" } else { ", also in its certificates" };
+    let has_same_names = member
+        .certificates
+        .iter()
+        .zip(&pattern.certificates)
+        .all(|(derived, given)| derived.names == given.names);
+    let also = if has_same_names { "" } else { ", also in its certificates" };
     let what = format!("The member {name} is derived from it, with {}{also}.", replaced.join(", "));
     deployment.changes.push(format!("{}: {what}", pattern.place));
     deployment.members.push(member);
@@ -240,28 +244,23 @@ fn derive(
 }
 
 /// The ports of a member on the pattern's own host. Only that for peers is known.
-fn other_ports(
-    pattern: &Member,
-    peer_url: &str,
-    number: usize,
-) -> impl Iterator<Item = (String, String)> {
-    let flags = [
+fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<String, String> {
+    let mut ports = BTreeMap::new();
+    for flag in [
         "initial-advertise-peer",
         "listen-peer",
         "listen-client",
         "advertise-client",
         "listen-metrics",
-    ];
-    let ports = flags.into_iter().flat_map(move |flag| {
-        pattern.list(&format!("{flag}-urls")).into_iter().filter_map(move |own| {
-            let made_up = url::port(&own).parse::<usize>().ok()? + 111 * number;
-            let new = if flag.ends_with("peer") {
-                url::port(peer_url).to_owned()
-            } else {
-                made_up.to_string()
+    ] {
+        for own in pattern.list(&format!("{flag}-urls")) {
+            let Ok(port) = url::port(&own).parse::<usize>() else { continue };
+            let new = match flag.ends_with("peer") {
+                true => url::port(peer_url).to_owned(),
+                false => (port + 111 * number).to_string(),
             };
-            Some((url::port(&own).to_owned(), new))
-        })
-    });
-    BTreeMap::from_iter(ports).into_iter()
+            ports.insert(url::port(&own).to_owned(), new);
+        }
+    }
+    ports
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use detsim_language::flags::is_flag;
 
 use crate::container::{Network, bytes};
+use crate::formats::is_referenced;
 use crate::{Deployment, Edit, Member, Problem, Remedy, Source, Topic, initial_cluster, url};
 
 /// The settings that `adapt` replaces before etcd can refuse them.
@@ -18,31 +19,21 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
     let members = &deployment.members;
     let mut all = [deployment.problems.clone(), deployment.certificate_problems()].concat();
     for (index, member) in members.iter().enumerate() {
-        all.extend(
-            [
-                refused(member),
-                unlisted(member, members),
-                deaf(member),
-                hasty(member),
-                unwritable(member),
-            ]
-            .into_iter()
-            .flatten(),
-        );
-        all.extend(
-            [
-                shadowed(member, deployment),
-                malformed(member),
-                named_listeners(member),
-                contained(member),
-            ]
-            .concat(),
-        );
+        all.extend(invalid_log_settings(member));
+        all.extend(wrong_initial_cluster(member, members));
+        all.extend(peers_cannot_connect(member));
+        all.extend(short_election_timeout(member));
+        all.extend(unwritable(member));
+        all.extend(set_as_flag_and_variable(member, deployment));
+        all.extend(malformed(member));
+        all.extend(named_listeners(member));
+        all.extend(container_problems(member));
         // etcd refuses to listen elsewhere without being told what to advertise.
-        let is_told = member.setting("advertise-client-urls").is_some() || member.file.is_some();
-        let topic = if is_told { Topic::Clients } else { Topic::FirstStart };
-        all.extend(unserved(member, members).map(|it| Problem { topic, ..it }));
-        all.extend(members[..index].iter().find_map(|other| between(member, other)));
+        let has_advertised_urls =
+            member.setting("advertise-client-urls").is_some() || member.file.is_some();
+        let topic = if has_advertised_urls { Topic::Clients } else { Topic::FirstStart };
+        all.extend(clients_cannot_connect(member, members).map(|it| Problem { topic, ..it }));
+        all.extend(members[..index].iter().find_map(|other| conflict_between(member, other)));
     }
     all.sort_by_key(|it| (it.place.clone(), it.remedy.title.clone()));
     all.dedup_by(|later, first| {
@@ -54,7 +45,7 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
     all
 }
 
-fn shadowed(member: &Member, deployment: &Deployment) -> Vec<Problem> {
+fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Problem> {
     let of = |source| member.given.iter().filter(move |it| it.source == source);
     let variables = of(Source::Variable).filter(|it| !it.value.is_empty() && member.file.is_none());
     let pairs = variables.filter_map(|variable| {
@@ -63,15 +54,13 @@ fn shadowed(member: &Member, deployment: &Deployment) -> Vec<Problem> {
     pairs
         .map(|(variable, flag)| {
             // The flag may take its value from the variable.
-            let uses = ["$", "${", "$("].map(|opening| format!("{opening}{}", variable.name));
-            let is_used =
-                deployment.texts.values().any(|text| uses.iter().any(|it| text.contains(it)));
+            let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
             let removed = if is_used && variable.value == flag.value { flag } else { variable };
             let remedy = Remedy::new(
                 "Give each setting as a flag or as a variable, not as both.",
                 [Edit::Remove(removed.clone())],
             );
-            variable.place.doubt(
+            variable.place.warn(
                 format!("etcd exits if both {} and --{} are given.", variable.name, flag.name),
                 remedy,
             )
@@ -103,13 +92,13 @@ fn malformed(member: &Member) -> Vec<Problem> {
         all.push(
             setting
                 .place
-                .doubt(format!("{name} {what}."), Remedy::new(title, [member.edit(&flag, &value)])),
+                .warn(format!("{name} {what}."), Remedy::new(title, [member.edit(&flag, &value)])),
         );
     }
     all
 }
 
-fn hasty(member: &Member) -> Option<Problem> {
+fn short_election_timeout(member: &Member) -> Option<Problem> {
     let number =
         |flag, default| member.get(flag).map_or(Some(default), |it| it.parse::<u64>().ok());
     let heartbeat = number("heartbeat-interval", 100)?;
@@ -120,16 +109,16 @@ fn hasty(member: &Member) -> Option<Problem> {
         [member.edit("election-timeout", &longer)],
     );
     let what = "etcd exits if election-timeout is less than five times heartbeat-interval.";
-    (election / 5 < heartbeat).then(|| member.place_of("election-timeout").doubt(what, remedy))
+    (election / 5 < heartbeat).then(|| member.place_of("election-timeout").warn(what, remedy))
 }
 
 /// What is wrong with a member's `initial-cluster`.
-fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
+fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem> {
     const FLAG: &str = "initial-cluster";
     let listed = member.listed();
     let name = member.name();
     let own = member.peer_url();
-    let entry = listed.iter().find(|(listed, _)| *listed == name).map(|(_, url)| url);
+    let entry = member.own_entry();
     let is_address = |address: &str| {
         url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
     };
@@ -138,32 +127,32 @@ fn unlisted(member: &Member, members: &[Member]) -> Option<Problem> {
         [member.edit(FLAG, &initial_cluster(members))],
     );
     let place = member.place_of(FLAG);
-    Some(match entry {
+    Some(match &entry {
         None => match listed.iter().find(|(_, url)| *url == own) {
             Some((meant, _)) => {
                 let remedy = Remedy::new(
                     "Give each member the name that it has in initial-cluster.",
                     [member.edit("name", meant)],
                 );
-                member.place_of("name").doubt(format!("{FLAG} lists {name} as {meant}."), remedy)
+                member.place_of("name").warn(format!("{FLAG} lists {name} as {meant}."), remedy)
             }
-            None => place.doubt(format!("{FLAG} does not list {name}."), all),
+            None => place.warn(format!("{FLAG} does not list {name}."), all),
         },
-        Some(entry) if !url::is_routable(url::host(&own)) && url::is_routable(url::host(entry)) => {
+        Some(entry) if !url::has_routable_host(&own) && url::has_routable_host(entry) => {
             let edit = member.edit("initial-advertise-peer-urls", entry);
             let remedy = Remedy::new(
                 "Set initial-advertise-peer-urls to the URL in initial-cluster.",
                 [edit],
             );
-            place.doubt(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
+            place.warn(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
         }
         // etcd resolves names before it compares them.
         Some(entry)
-            if !member.list("initial-advertise-peer-urls").contains(entry)
+            if !member.peer_urls().contains(entry)
                 && (is_address(entry) && is_address(&own) || !url::is_alike(entry, &own))
-                && !url::is_loopback(url::host(entry)) =>
+                && !url::has_loopback_host(entry) =>
         {
-            place.doubt(format!("{name} is listed as {entry}, but advertises {own}."), all)
+            place.warn(format!("{name} is listed as {entry}, but advertises {own}."), all)
         }
 
         _ if members.len() > 1
@@ -180,7 +169,7 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
         let is_named = |address: &String| {
             address.starts_with("http")
-                && url::is_routable(url::host(address))
+                && url::has_routable_host(address)
                 && url::host(address).parse::<IpAddr>().is_err()
         };
         let named = member.list(flag).into_iter().find(is_named)?;
@@ -191,7 +180,7 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
         Some(
             member
                 .place_of(flag)
-                .doubt(format!("etcd cannot listen on the name in {named}."), remedy),
+                .warn(format!("etcd cannot listen on the name in {named}."), remedy),
         )
     };
     ["listen-peer-urls", "listen-client-urls"].into_iter().filter_map(problem).collect()
@@ -204,10 +193,7 @@ fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let dialed = inner.map_or(dialed.to_owned(), |(outer, inner)| {
         dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
     });
-    member
-        .list(flag)
-        .iter()
-        .any(|own| url::is_alike(own, &dialed) && !url::is_loopback(url::host(own)))
+    member.list(flag).iter().any(|own| url::is_alike(own, &dialed) && !url::has_loopback_host(own))
 }
 
 /// The URL on which to listen for one that is advertised.
@@ -217,22 +203,21 @@ fn listener(member: &Member, advertised: &str) -> String {
     if is_own { advertised.to_owned() } else { url::with_host(advertised, "0.0.0.0") }
 }
 
-fn deaf(member: &Member) -> Option<Problem> {
+fn peers_cannot_connect(member: &Member) -> Option<Problem> {
     let flag = "listen-peer-urls";
     let own = member.peer_url();
-    let is_deaf = member.listed().len() > 1
-        && url::is_routable(url::host(&own))
-        && !serves(member, flag, &own);
+    let is_unreachable =
+        member.listed().len() > 1 && url::has_routable_host(&own) && !serves(member, flag, &own);
     let remedy = Remedy::new(
         "Set listen-peer-urls to where peers dial.",
         [member.edit(flag, &listener(member, &own))],
     );
     let what =
         format!("Peers dial {own}, but etcd listens on {}.", member.list(flag).join(" and "));
-    is_deaf.then(|| member.place_of(flag).doubt(what, remedy))
+    is_unreachable.then(|| member.place_of(flag).warn(what, remedy))
 }
 
-fn refused(member: &Member) -> Option<Problem> {
+fn invalid_log_settings(member: &Member) -> Option<Problem> {
     let given = REPLACED.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
     let error = detcd_config::flags::parse(&given.collect::<Vec<(String, String)>>()).err()?;
     let place = REPLACED.iter().find_map(|flag| member.setting(flag))?.place;
@@ -243,7 +228,7 @@ fn refused(member: &Member) -> Option<Problem> {
 }
 
 /// Clients that sync their endpoints dial each URL that a member advertises.
-fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
+fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem> {
     let flag = "advertise-client-urls";
     let listen = "listen-client-urls";
     let is_of_other = |host: &str| {
@@ -256,7 +241,7 @@ fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
     };
     let fits = |address: &String| {
         !address.starts_with("http")
-            || url::is_routable(url::host(address))
+            || url::has_routable_host(address)
                 && !is_of_other(url::host(address))
                 && resolves(url::host(address))
                 && serves(member, listen, address)
@@ -271,7 +256,7 @@ fn unserved(member: &Member, members: &[Member]) -> Option<Problem> {
     let Some(listening) = member
         .list(listen)
         .into_iter()
-        .find(|it| it.starts_with("http") && !url::is_loopback(url::host(it)))
+        .find(|it| it.starts_with("http") && !url::has_loopback_host(it))
     else {
         let added = listener(member, wrong);
         let all = if added == *wrong { format!("{added},{}", member.get(listen)?) } else { added };
@@ -317,7 +302,7 @@ fn unwritable(member: &Member) -> Option<Problem> {
 }
 
 /// What the member's container keeps from it.
-fn contained(member: &Member) -> Vec<Problem> {
+fn container_problems(member: &Member) -> Vec<Problem> {
     let Some(container) = &member.container else { return Vec::new() };
     let mut all = Vec::new();
 
@@ -340,7 +325,7 @@ fn contained(member: &Member) -> Vec<Problem> {
     let files =
         member.written().into_iter().filter(|it| is_file(&it.flag()) && !it.value.is_empty());
     all.extend(files.filter(|it| container.mount_of(&it.value).is_none()).map(|setting| {
-        setting.place.doubt(
+        setting.place.warn(
             format!("No volume holds {}, so it must be in the image.", setting.value),
             Remedy::new("Mount the certificates into the container.", []),
         )
@@ -349,14 +334,14 @@ fn contained(member: &Member) -> Vec<Problem> {
 }
 
 /// What keeps two members from forming a cluster.
-fn between(member: &Member, other: &Member) -> Option<Problem> {
+fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
     let token = "initial-cluster-token";
     if !member.joins() && !other.joins() && member.get(token) != other.get(token) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);
         return Some(
-            member.place_of(token).doubt(format!("Its token differs from that of {name}."), remedy),
+            member.place_of(token).warn(format!("Its token differs from that of {name}."), remedy),
         );
     }
     if !member.joins() && !other.joins() && member.listed().len() > other.listed().len() {
@@ -368,7 +353,7 @@ fn between(member: &Member, other: &Member) -> Option<Problem> {
         let title = format!("Set {flag} to existing for {}.", member.name());
         let remedy = Remedy::new(title, [member.edit(flag, "existing")])
             .then("Run `etcdctl member add` before its first start.");
-        return Some(member.place_of(flag).doubt(what, remedy));
+        return Some(member.place_of(flag).warn(what, remedy));
     }
     if member.name() == name {
         let remedy = Remedy::new("Give each member a name of its own.", []);
@@ -390,7 +375,7 @@ fn between(member: &Member, other: &Member) -> Option<Problem> {
     let (Network::Named(own), Network::Named(theirs)) = (&own.network, &theirs.network) else {
         return None;
     };
-    let peer_urls = other.list("initial-advertise-peer-urls");
+    let peer_urls = other.peer_urls();
     let is_by_name = peer_urls.iter().any(|it| aliases.iter().any(|name| name == url::host(it)));
     (is_by_name && !own.iter().any(|it| theirs.contains(it))).then(|| {
         member.place.reject(

@@ -52,6 +52,10 @@ pub struct Setting {
 }
 
 impl Setting {
+    pub(crate) fn flag_at(place: Place, name: &str, value: &str) -> Setting {
+        Setting { place, source: Source::Flag, name: name.to_owned(), value: value.to_owned() }
+    }
+
     pub(crate) fn variable(place: Place, name: &str, value: &str) -> Setting {
         Setting { place, source: Source::Variable, name: name.to_owned(), value: value.to_owned() }
     }

@@ -1,7 +1,5 @@
 //! What a scenario must know of a member's certificate files, to issue stand-ins for them.
 
-use crate::url;
-
 #[derive(Clone, Debug, Default)]
 pub struct Certificate {
     pub path: String,
@@ -26,15 +24,6 @@ pub struct Trusted {
 }
 
 impl Certificate {
-    /// Replaces names and addresses in it.
-    pub fn replace(&mut self, pairs: &[(String, String)]) {
-        for text in
-            self.names.iter_mut().chain([&mut self.path, &mut self.key_path, &mut self.common_name])
-        {
-            *text = url::replace(text, pairs);
-        }
-    }
-
     pub fn covers(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         self.names.iter().any(|it| it.eq_ignore_ascii_case(host) || Some(it) == wildcard.as_ref())

@@ -238,10 +238,10 @@ impl Deployment {
             lines.extend(member.change_to(&host, &self.at_first(index)));
             undone.extend(self.at_first(index).change_to(&host, member));
             // etcd accepts a new member only after it has heard from all others for five seconds.
-            lines.extend((index >= founders && index > 1).then(|| "wait 6s".to_owned()));
-            lines.extend(
-                (index >= founders).then(|| format!("member-add {host} via=leader\nwait 1s")),
-            );
+            if index >= founders {
+                lines.extend((index > 1).then(|| "wait 6s".to_owned()));
+                lines.push(format!("member-add {host} via=leader\nwait 1s"));
+            }
             started.push(host);
             if index + 1 >= founders {
                 let hosts = std::mem::take(&mut started).join(" ");

@@ -25,6 +25,16 @@ pub fn is_routable(host: &str) -> bool {
         && !host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
+/// Whether a URL's host is a loopback address or `localhost`.
+pub fn has_loopback_host(url: &str) -> bool {
+    is_loopback(host(url))
+}
+
+/// Whether other machines can dial a URL's host.
+pub fn has_routable_host(url: &str) -> bool {
+    is_routable(host(url))
+}
+
 /// Replaces each `old` that is not part of a longer word or number. All are replaced at once.
 pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
     let is_word = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);

@@ -24,7 +24,9 @@ impl Arrivals {
     /// a ramp already. Returns whether it will.
     pub fn ramp(&mut self, from: Time, to: Time) -> bool {
         let is_new = self.rates.0 != self.rates.1 && self.ramp.is_none() && from < to;
-        self.ramp = if is_new { Some((from, to)) } else { self.ramp };
+        if is_new {
+            self.ramp = Some((from, to));
+        }
         is_new
     }
 

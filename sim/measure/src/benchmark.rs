@@ -134,7 +134,9 @@ impl Run {
                 ("achieved_per_s", requests.achieved()),
                 ("errors_percent", requests.errors().map(|it| f64::from(it) / 100.0)),
             ];
-            plain.into_iter().filter(|it| it.1.is_some()).for_each(|(name, it)| _ = add(name, it));
+            for (name, value) in plain.into_iter().filter(|(_, value)| value.is_some()) {
+                add(name, value);
+            }
         }
         let is_notable =
             |outage: &Outage| measurement.is_disturbed && outage.lasts >= Outage::NOTABLE;
@@ -236,7 +238,9 @@ impl Subject {
 
     /// Adds a note, unless it has that one.
     pub fn note(&mut self, note: String) {
-        self.notes.extend((!self.notes.contains(&note)).then_some(note));
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
     }
 
     /// The requests of a kind, such as `write`.
@@ -344,10 +348,10 @@ impl Change {
 pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     let samples =
         COMPARED.iter().map(|figure| (*figure, a.samples(figure.key), b.samples(figure.key)));
-    let is_telling = |(_, a, b): &(Figure, Vec<f64>, Vec<f64>)| {
+    let is_informative = |(_, a, b): &(Figure, Vec<f64>, Vec<f64>)| {
         !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|it| *it != 0.0)
     };
-    let samples: Vec<_> = samples.filter(is_telling).collect();
+    let samples: Vec<_> = samples.filter(is_informative).collect();
     let zones = [a, b].map(Subject::by_zone);
     let aligned = Vec::from_iter(samples.iter().map(|(figure, ..)| aligned(&zones, figure.key)));
     let differences =

@@ -82,10 +82,9 @@ fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
 type Points = (u64, Vec<(f64, f64)>);
 
 fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
-    let mut reports = serde_json::Deserializer::from_str(json).into_iter::<Value>();
     let mut report = Value::Null;
     // With `--status-interval`, fio prints a report again and again. The last one is complete.
-    for next in reports.by_ref() {
+    for next in serde_json::Deserializer::from_str(json).into_iter() {
         report = next.map_err(|error| format!("it is not valid JSON: {error}"))?;
     }
     let jobs = report["jobs"].as_array().ok_or("it is JSON, but has no `jobs`, as fio's has")?;
@@ -116,10 +115,10 @@ fn of_fio(jobs: &[Value]) -> Result<Points, String> {
     Ok((count(&job), points))
 }
 
-fn of_metrics(page: &str) -> Result<Points, String> {
+fn of_metrics(metrics: &str) -> Result<Points, String> {
     let samples = |ending: &str| {
         let name = format!("{HISTOGRAM}{ending}");
-        page.lines().filter_map(move |line| {
+        metrics.lines().filter_map(move |line| {
             let rest = line.strip_prefix(&name)?;
             let (labels, value) = rest.rsplit_once('}').unwrap_or(("", rest));
             Some((labels, value.split_whitespace().next()?.parse::<f64>().ok()?))

@@ -88,11 +88,13 @@ pub struct Interval {
 impl Interval {
     /// Summarizes requests; `None` if none was due.
     pub fn of(at: u64, requests: &Requests) -> Option<Interval> {
-        let offered = requests.offered()?;
-        let achieved = requests.achieved()?;
-        let p50 = requests.latencies.median()?;
-        let p99 = requests.latencies.p99()?;
-        Some(Interval { at, offered, achieved, p50, p99 })
+        Some(Interval {
+            at,
+            offered: requests.offered()?,
+            achieved: requests.achieved()?,
+            p50: requests.latencies.median()?,
+            p99: requests.latencies.p99()?,
+        })
     }
 }
 

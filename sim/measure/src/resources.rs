@@ -69,8 +69,9 @@ pub fn written([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
 /// The names of the parts of a write's latency.
 pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 
-/// Splits the median latency of writes into [`PARTS`], in nanoseconds that add up to it. `vias` has
-/// the member of each write near the median, and `served` counts all requests of the period.
+/// Splits the median latency of writes into [`PARTS`], in nanoseconds that add up to it.
+/// `entry_members` has the member of each write near the median, and `served` counts all requests
+/// of the period.
 ///
 /// The network's part is the round trips from the client to its member, from there to the leader,
 /// and from there to the last voter of the quickest quorum. The disk's part is one sync of that
@@ -81,7 +82,7 @@ pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 pub fn split(
     [first, last]: &[Usage; 2],
     median_ns: u64,
-    vias: &[MemberIndex],
+    entry_members: &[MemberIndex],
     served: u64,
 ) -> Option<[u64; 4]> {
     let MemberIndex(leader) = last.leader.filter(|_| first.leader == last.leader)?;
@@ -91,19 +92,20 @@ pub fn split(
     let round_trip = |one, other| one_way(one, other) + one_way(other, one);
     let mut voters = Vec::from_iter(last.voters.iter().map(|voter| voter.0));
     voters.sort_by_key(|voter| round_trip(leader, *voter) + hosts[*voter].sync_ns);
-    let decides = *voters.get(voters.len() / 2)?;
-    let to_leader =
-        vias.iter().map(|via| round_trip(hosts.len() - 1, via.0) + round_trip(via.0, leader));
-    let network =
-        to_leader.sum::<u64>().checked_div(vias.len() as u64)? + round_trip(leader, decides);
+    let last_voter = *voters.get(voters.len() / 2)?;
+    let to_leader = entry_members
+        .iter()
+        .map(|member| round_trip(hosts.len() - 1, member.0) + round_trip(member.0, leader));
+    let network = to_leader.sum::<u64>().checked_div(entry_members.len() as u64)?
+        + round_trip(leader, last_voter);
     let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
-    let computing = cpu_ns(leader) + if decides == leader { 0 } else { cpu_ns(decides) };
+    let computing = cpu_ns(leader) + if last_voter == leader { 0 } else { cpu_ns(last_voter) };
     let sync_ns = |host: usize| {
         let transfer_ns = hosts[host].bandwidth_ns.saturating_sub(first.hosts[host].bandwidth_ns);
         let syncs = hosts[host].syncs.saturating_sub(first.hosts[host].syncs);
         hosts[host].sync_ns + transfer_ns / syncs.max(1)
     };
-    let disk = sync_ns(decides).max(sync_ns(leader));
+    let disk = sync_ns(last_voter).max(sync_ns(leader));
     let mut left = median_ns;
     Some([network, disk, computing.checked_div(served)?, median_ns].map(|part| {
         let part = part.min(left);

@@ -64,7 +64,7 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     match least_at_end > means[0] {
         true if is_large && is_steady_rise && goes_on && is_throughout => Backlog::Runaway,
         true if is_large || is_steady_rise && goes_on => Backlog::Rising,
-        _ if swells(requests, &period) => Backlog::Rising,
+        _ if oscillates_upwards(requests, &period) => Backlog::Rising,
         _ => Backlog::Steady,
     }
 }
@@ -86,7 +86,7 @@ fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS]
 
 /// Whether the backlog is mostly large in the second half, and was less early on. Where each commit
 /// of the database takes longer than the last, it swings ever wider, and is gone between two.
-fn swells(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
+fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
     let backlog = counts(&served, period);
     let median = |part: Range<usize>| Estimate::of(&backlog[part]).expect("it has counts").median;

@@ -1,5 +1,7 @@
 //! Intervals and tests for a few samples of unknown distribution, such as one figure for each seed.
 
+use serde::Serialize;
+
 /// The chance, over all figures of one comparison, of showing a difference where there is none.
 const ALPHA: f64 = 0.05;
 
@@ -7,7 +9,7 @@ const ALPHA: f64 = 0.05;
 const EXACT_MAX: usize = 60;
 
 /// The median of some samples, with an interval.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Estimate {
     /// The median; the lower of the two middle samples if their number is even.
     pub median: f64,
@@ -133,11 +135,10 @@ pub fn is_rarer(count: u64, allowed: f64) -> Option<bool> {
     });
     let fewer_than =
         |count: u64| ln_chances.clone().take(count as usize).map(f64::exp).sum::<f64>();
-    match (fewer_than(count + 1) <= ALPHA, 1.0 - fewer_than(count) <= ALPHA) {
-        (true, _) => Some(true),
-        (_, true) => Some(false),
-        _ => None,
+    if fewer_than(count + 1) <= ALPHA {
+        return Some(true);
     }
+    (1.0 - fewer_than(count) <= ALPHA).then_some(false)
 }
 
 #[cfg(test)]

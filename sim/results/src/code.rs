@@ -57,7 +57,8 @@ impl CodeCoverage {
     pub fn add(&mut self, other: CodeCoverage) {
         for (name, FunctionCoverage { package, runs, lines }) in other.functions {
             let own = self.functions.entry(name).or_default();
-            (own.package, own.runs) = (package, own.runs + runs);
+            own.package = package;
+            own.runs += runs;
             for (file, lines) in lines {
                 let own = own.lines.entry(file).or_default();
                 lines.into_iter().for_each(|(line, was)| *own.entry(line).or_default() |= was);

@@ -248,17 +248,19 @@ pub enum FailureStatus {
 impl FailureStatus {
     /// A short label.
     pub fn describe(self) -> String {
-        match self {
-            FailureStatus::New => "new".to_owned(),
-            FailureStatus::Back => "back".to_owned(),
-            FailureStatus::Ongoing => "ongoing".to_owned(),
-            FailureStatus::Rare => "rare".to_owned(),
-            FailureStatus::Silent(runs) => {
-                format!("not seen tonight, counts as resolved after {}", counted(runs, "more runs"))
-            }
-            FailureStatus::Untested => "not run".to_owned(),
-            FailureStatus::Resolved => "resolved".to_owned(),
-        }
+        let label = match self {
+            FailureStatus::New => "new",
+            FailureStatus::Back => "back",
+            FailureStatus::Ongoing => "ongoing",
+            FailureStatus::Rare => "rare",
+            FailureStatus::Silent(runs) => &format!(
+                "not seen tonight, counts as resolved after {}",
+                counted(runs, "more runs")
+            ),
+            FailureStatus::Untested => "not run",
+            FailureStatus::Resolved => "resolved",
+        };
+        label.to_owned()
     }
 
     /// Whether the failure occurred tonight.
@@ -306,22 +308,20 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     let mut all: BTreeMap<&str, FailureHistory<'_>> = BTreeMap::new();
     for night in nights {
         for (name, failure) in &night.failures {
-            let first = night.number;
-            let last = night.number;
-            let state = FailureStatus::New;
             let new = FailureHistory {
                 name,
-                state,
+                state: FailureStatus::New,
                 is_red: false,
                 lapse: None,
-                first,
-                last,
+                first: night.number,
+                last: night.number,
                 runs: 0,
                 failure,
             };
             let history = all.entry(name).or_insert(new);
             history.runs += failure.runs;
-            (history.last, history.failure) = (last, failure);
+            history.last = night.number;
+            history.failure = failure;
         }
     }
     let mut all: Vec<FailureHistory<'_>> = all.into_values().collect();

@@ -449,6 +449,7 @@ struct Line<'a> {
 /// A run as one line of JSON, with what was and was not checked, and the replay command if it
 /// failed. The trace hash is a hex string because a JSON number would lose precision.
 pub fn json_line(run: &RunRecord, command: &str) -> String {
+    let (sentence, also) = Diagnosis::of(run).map(|found| (found.sentence, found.also)).unzip();
     let line = Line {
         scenario: &run.scenario,
         seed: run.seed,
@@ -461,8 +462,8 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         verdict: run.verdict,
         signature: signature(run),
         reason: Some(run.reason.clone()).filter(|it| !it.is_empty()),
-        sentence: Diagnosis::of(run).map(|it| it.sentence),
-        also: Diagnosis::of(run).map(|it| it.also).unwrap_or_default(),
+        sentence,
+        also: also.unwrap_or_default(),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
         simulated_s: run.simulated_ns as f64 / 1e9,
         cpu_s: run.cpu_ns as f64 / 1e9,

@@ -59,9 +59,12 @@ pub struct Counted<T> {
 impl<T> Counted<T> {
     fn of(item: T, runs: &[&RunSummary]) -> Option<Counted<T>> {
         let first = runs.iter().min_by_key(|run| run.key())?;
-        let scenario = first.scenario.clone();
-        let seed = first.seed;
-        Some(Counted { item, runs: runs.len() as u64, scenario, seed })
+        Some(Counted {
+            item,
+            runs: runs.len() as u64,
+            scenario: first.scenario.clone(),
+            seed: first.seed,
+        })
     }
 }
 

@@ -15,7 +15,7 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
         *counts.entry(stack).or_default() += 1;
     }
     let group = |((state, frames), count): ((String, Vec<Frame>), u64)| {
-        let (function, line) = frames.iter().find(|it| is_etcds(it)).unwrap_or(&frames[0]);
+        let (function, line) = frames.iter().find(|it| is_in_etcd(it)).unwrap_or(&frames[0]);
         let place = [function, line].map(|it| it.rsplit('/').next().unwrap_or(it)).join(" ");
         Goroutines { host: host.to_owned(), count, state, frames, place }
     };
@@ -26,7 +26,7 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
         let is_central = ["etcdserver.", "mvcc.", "lease."]
             .iter()
             .any(|package| group.place.starts_with(package));
-        (!group.frames.iter().any(is_etcds), !is_held, !is_central)
+        (!group.frames.iter().any(is_in_etcd), !is_held, !is_central)
     });
     groups
 }
@@ -42,7 +42,7 @@ pub fn stacks(output: &str) -> Vec<Stack> {
     parse("", output).into_iter().map(functions).collect()
 }
 
-fn is_etcds((function, _): &Frame) -> bool {
+fn is_in_etcd((function, _): &Frame) -> bool {
     function.starts_with("go.etcd.io/")
 }
 

@@ -187,23 +187,19 @@ pub fn role(
         [.., "lost", "leader", _] => (before?.identity, before?.role, 0),
         _ => return None,
     };
-    let at = line.at;
-    let cluster = 0;
-    let vote = 0;
-    let commit = 0;
-    let last_index = 0;
     Some(RaftState {
-        at,
-        cluster,
+        at: line.at,
         member,
         identity,
         incarnation,
         term,
-        vote,
         role,
         leader,
-        commit,
-        last_index,
+        // A log line does not reveal these.
+        cluster: 0,
+        vote: 0,
+        commit: 0,
+        last_index: 0,
     })
 }
 

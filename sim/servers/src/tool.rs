@@ -69,9 +69,7 @@ pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
 /// The last error message of a failed tool.
 pub fn exit_reason(stderr: &[u8]) -> String {
     let given = String::from_utf8_lossy(stderr);
-    let mut errors = given.lines().filter_map(|line| line.strip_prefix("Error: "));
-    match errors.next_back() {
-        Some(error) => error.to_owned(),
-        None => given.trim_end().lines().next_back().unwrap_or_default().to_owned(),
-    }
+    let mut lines = given.trim_end().lines().rev();
+    let error = lines.clone().find_map(|line| line.strip_prefix("Error: "));
+    error.or(lines.next()).unwrap_or_default().to_owned()
 }

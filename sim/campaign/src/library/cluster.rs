@@ -82,8 +82,8 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     ))?;
     let mut lines = vec!["# World: sandbox".to_owned()];
     lines.extend(deployment.release.iter().map(|release| format!("# Server: etcd {release}")));
-    let guesses = deployment.guesses.iter().map(|guess| &guess.what);
-    let caveats = deployment.changes.iter().chain(guesses);
+    let guesses = deployment.guesses.iter().map(|guess| guess.what.to_string());
+    let caveats = deployment.changes.iter().cloned().chain(guesses);
     lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
     lines.push("option exact-flags all-endpoints".to_owned());
     lines.extend(deployment.configuration());

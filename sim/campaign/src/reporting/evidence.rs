@@ -24,11 +24,11 @@ pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<()
     let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
     let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
     if is_stream || record.evidence.logs.is_empty() {
-        return write(file, run_report::html_with_command(record, command));
+        return write(file, run_report::html(record, command, None));
     }
     let target = destination(file, record);
     let name = target.file_name().unwrap_or_default().to_string_lossy();
-    write(file, run_report::html_with_files(record, command, Some(&name)))?;
+    write(file, run_report::html(record, command, Some(&name)))?;
     match &record.evidence.directory {
         Some(directory) if is_same(directory.path(), &target) => Ok(()),
         Some(directory) if directory.path().exists() => {

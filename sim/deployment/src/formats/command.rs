@@ -7,7 +7,7 @@ use detsim_language::flags::{is_variable, set_by};
 
 use super::script::WITHOUT_SCRIPT;
 use super::shell::unknown_in;
-use super::variables::assignment;
+use super::variables::{assignment, is_referenced};
 use super::{RUNNING, Reader, docker};
 use crate::files::Text;
 use crate::secrets::{REPLACED, is_secret};
@@ -135,10 +135,9 @@ impl Reader<'_> {
             flag.place = source.map_or(&flag.place, |it| &it.place).clone();
         }
         // One that the command uses has done its work.
-        let is_used = |name: &str| {
-            ["$", "${", "$("].iter().any(|it| text.text.contains(&format!("{it}{name}")))
-        };
-        variables.retain(|it| set_by(&it.name).is_some() || !is_used(&it.name));
+        variables.retain(|variable| {
+            set_by(&variable.name).is_some() || !is_referenced(&variable.name, &text.text)
+        });
         for setting in variables.into_iter().chain(flags) {
             self.add(&mut member, setting)?;
         }
@@ -250,9 +249,7 @@ fn flags(
             None => !next.starts_with('-'),
         };
         let value = value.or_else(|| words.next_if(takes_next).map(String::as_str));
-        let name = name.to_owned();
-        let value = value.unwrap_or("true").to_owned();
-        flags.push(Setting { place, source: Source::Flag, name, value });
+        flags.push(Setting::flag_at(place, name, value.unwrap_or("true")));
     }
     Ok((flags, unknown))
 }

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::images::{is_etcd, items, plain, release, with_program};
+use super::images::{is_etcd, items, plain, release, strings, with_program};
 use super::variables::{self, Syntax, expand, lookup};
 use super::{Reader, not_found};
 use crate::access::Access;
 use crate::container::{Container, Network, Volume};
 use crate::files::Text;
-use crate::{Launcher, LauncherKind, Member, Place, Remedy, Setting, Source, Unreadable};
+use crate::{Launcher, LauncherKind, Member, Place, Remedy, Setting, Unreadable, for_each_string};
 
 /// The two ports of an item of `ports`, if they differ.
 fn published(port: &Value) -> Option<(String, String)> {
@@ -48,7 +48,7 @@ fn of_service(service: &Value) -> Container {
         None if volume["type"] == "tmpfs" => (plain(&volume["target"]), Volume::Memory),
         None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
     };
-    let memory = items(&service["tmpfs"]).iter().map(plain);
+    let memory = strings(&service["tmpfs"]);
     let memory = memory.map(|it| (it.split(':').take(1).collect(), Volume::Memory));
     let others = ["secrets", "configs"].iter().flat_map(|it| items(&service[it]));
     let others = others
@@ -57,7 +57,7 @@ fn of_service(service: &Value) -> Container {
         _ if service["network_mode"].as_str().is_some_and(|it| it != "bridge") => Network::Host,
         Value::Object(named) => Network::Named(named.keys().cloned().collect()),
         Value::Null => Network::Named(vec!["default".to_owned()]),
-        list => Network::Named(items(list).iter().map(plain).collect()),
+        list => Network::Named(strings(list).collect()),
     };
     let mounts = items(&service["volumes"]).iter().map(mount).chain(memory);
     Container {
@@ -125,7 +125,10 @@ impl Reader<'_> {
         for (name, service) in keys["services"].as_object().into_iter().flatten() {
             let mut service = service.clone();
             let mut unset = Vec::new();
-            interpolate(&mut service, &known, &mut unset);
+            // Only the variables of `.env` count, and not those of detsim's own environment.
+            for_each_string(&mut service, &mut |text| {
+                *text = expand(text, Syntax::Shell, &known, &mut unset)
+            });
             if is_etcd(&service) {
                 let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
                 unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
@@ -157,9 +160,8 @@ impl Reader<'_> {
         for part in [&service["entrypoint"], &service["command"]] {
             match part.as_str().map(shlex::split) {
                 Some(None) => return text.find("command", line).refuse("a quote is not closed"),
-                split => words.extend(
-                    split.flatten().unwrap_or_else(|| items(part).iter().map(plain).collect()),
-                ),
+                Some(Some(split)) => words.extend(split),
+                None => words.extend(strings(part)),
             }
         }
         let variables = self.service_environment(text, line, service, known)?;
@@ -175,9 +177,7 @@ impl Reader<'_> {
         let names = names.chain(networks().flat_map(|it| items(&it["aliases"]))).map(plain);
         if service["network_mode"] == "none" {
             let remedy = Remedy::new("Attach all members to one network.", []);
-            self.found
-                .problems
-                .push(text.at(line).reject("This container has no network.", remedy));
+            self.reject(&text.at(line), "This container has no network.", remedy);
         }
         self.note_container(text, service, &Value::Null);
         let container = of_service(service);
@@ -229,7 +229,7 @@ impl Reader<'_> {
                         .split_once('=')
                         .map_or((entry.clone(), None), |pair| (pair.0.into(), Some(pair.1.into())))
                 };
-                items(list).iter().map(plain).map(split).collect()
+                strings(list).map(split).collect()
             }
         };
         for (name, value) in pairs {
@@ -238,18 +238,8 @@ impl Reader<'_> {
                 .filter(|it| it.line != line)
                 .unwrap_or(text.find(&name, 1));
             let value = value.or_else(|| lookup(known, &name));
-            all.extend(value.map(|value| Setting { place, source: Source::Variable, name, value }));
+            all.extend(value.map(|value| Setting::variable(place, &name, &value)));
         }
         Ok(all)
-    }
-}
-
-/// Expands the variables of `.env` in all strings. Those of detsim's own environment do not count.
-fn interpolate(value: &mut Value, known: &[Setting], unset: &mut Vec<String>) {
-    match value {
-        Value::String(text) => *text = expand(text, Syntax::Shell, known, unset),
-        Value::Array(items) => items.iter_mut().for_each(|it| interpolate(it, known, unset)),
-        Value::Object(keys) => keys.values_mut().for_each(|it| interpolate(it, known, unset)),
-        _ => {}
     }
 }

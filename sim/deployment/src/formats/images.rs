@@ -40,6 +40,11 @@ pub fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
+/// The items of a list as strings.
+pub fn strings(value: &Value) -> impl Iterator<Item = String> {
+    items(value).iter().map(plain)
+}
+
 /// The items of a list, or the one value that stands for it.
 pub fn items(value: &Value) -> &[Value] {
     match value {
@@ -58,13 +63,13 @@ pub fn image(container: &Value) -> (&str, &str) {
 
 /// Whether a container may run the server. Its command decides.
 pub fn is_etcd(container: &Value) -> bool {
-    let words = ["entrypoint", "command"].iter().flat_map(|key| items(&container[key]));
-    let first = words.map(plain).next().unwrap_or_default();
+    let mut words = strings(&container["entrypoint"]).chain(strings(&container["command"]));
+    let first = words.next().unwrap_or_default();
     let program = first.split_whitespace().next().unwrap_or_default();
     let name = image(container).0;
     let is_image = name.ends_with("etcd") || name.starts_with("etcd-a") && name.ends_with("64");
-    let scripts = ["entrypoint", "command", "args"].iter().flat_map(|key| items(&container[key]));
-    let mut commands = scripts.flat_map(|script| shell::commands(&plain(script)));
+    let scripts = ["entrypoint", "command", "args"].iter().flat_map(|key| strings(&container[key]));
+    let mut commands = scripts.flat_map(|script| shell::commands(&script));
     let starts = |command: shell::Command| {
         unwrapped(&shell::words(&command.text, &[])).first().is_some_and(|first| is_server(first))
     };

@@ -18,11 +18,11 @@ use detsim_language::flags::{self, CONFIG_FILE};
 use detsim_settings::yaml;
 use serde_json::{Map, Value};
 
+pub(crate) use self::variables::is_referenced;
 use crate::container::{self, Volatile};
 use crate::files::{Files, Text};
 use crate::{
-    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Source, Topic, Unreadable,
-    secrets,
+    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, secrets,
 };
 
 /// What stands for the name of a host, where a file leaves that to the host.
@@ -133,12 +133,8 @@ impl Reader<'_> {
             return Ok(vec![self.unit(text)?]);
         } else if lines().all(|(_, line)| line.starts_with("--")) {
             let arguments = lines().flat_map(|(_, line)| shell::words(line, &[]));
-            return Ok(vec![self.member(
-                text,
-                0,
-                &Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments)),
-                Vec::new(),
-            )?]);
+            let words = Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments));
+            return Ok(vec![self.member(text, 0, &words, Vec::new())?]);
         } else if lines().any(|(_, line)| line == "services:")
             || map_of(text)
                 .is_ok_and(|keys| keys.keys().any(|key| key == "services" || flags::is_flag(key)))
@@ -187,10 +183,7 @@ impl Reader<'_> {
         if !keys.keys().any(|key| flags::is_flag(key)) {
             return text.at(0).refuse(UNKNOWN);
         }
-        let place = text.at(0);
-        let value = "/etc/etcd/etcd.yaml".to_owned();
-        let flag = Setting { place, source: Source::Flag, name: CONFIG_FILE.to_owned(), value };
-        let given = vec![flag];
+        let given = vec![Setting::flag_at(text.at(0), CONFIG_FILE, "/etc/etcd/etcd.yaml")];
         let file = Some((text.clone(), keys));
         Ok(vec![Member { place: text.at(0), given, file, ..Member::default() }])
     }
@@ -225,16 +218,10 @@ impl Reader<'_> {
             flags::is_flag(&setting.flag()) && ![CONFIG_FILE, "version"].contains(&&*setting.flag())
         };
         if !member.written().iter().any(is_setting) {
-            let guesses = self
-                .found
-                .guesses
-                .iter()
-                .map(|guess| &guess.what)
-                .chain(self.found.problems.iter().map(|it| &it.what).take(1));
-            return place.refuse(format!(
-                "no setting of etcd was read{}",
-                String::from_iter(guesses.map(|what| format!("\n{what}")))
-            ));
+            let mut reason = "no setting of etcd was read".to_owned();
+            reason.extend(self.found.guesses.iter().map(|guess| format!("\n{}", guess.what)));
+            reason.extend(self.found.problems.first().map(|problem| format!("\n{}", problem.what)));
+            return place.refuse(reason);
         }
         member.file.iter_mut().for_each(|(_, keys)| secrets::remove_from(keys));
         if member.container.as_ref().is_some_and(|container| container.has_scripts) {
@@ -292,7 +279,7 @@ impl Reader<'_> {
             );
             let remedy = Remedy::new("Find out where the data is before you restart a member.", [])
                 .then("If it is on no volume, rehearse its move with --to.");
-            self.found.problems.push(member.place_of("data-dir").doubt(what, remedy));
+            self.found.problems.push(member.place_of("data-dir").warn(what, remedy));
         }
     }
 
@@ -316,6 +303,11 @@ impl Reader<'_> {
                 .guesses
                 .push(crate::Guess { values, ..place.guess(Topic::Host, &what, check) });
         }
+    }
+
+    /// Records a mistake with which a real cluster fails.
+    fn reject(&mut self, place: &Place, what: impl Into<String>, remedy: Remedy) {
+        self.found.problems.push(place.reject(what, remedy));
     }
 
     fn change(&mut self, place: &Place, what: &str) {

@@ -8,7 +8,7 @@ use regex_lite::Regex;
 use serde_json::Value;
 
 use super::command::is_server;
-use super::images::{items, plain};
+use super::images::{plain, strings};
 use super::variables::assignment;
 use super::{RUNNING, Reader};
 use crate::files::Text;
@@ -98,24 +98,20 @@ impl Reader<'_> {
             ))
         }));
         let arguments = entries.iter().rfind(|(_, line, _)| line.contains("Running: "));
-        let mut words = Vec::from_iter(
-            arguments.iter().flat_map(|(.., fields)| items(&fields["args"])).map(plain),
-        );
+        let mut words =
+            Vec::from_iter(arguments.iter().flat_map(|(.., fields)| strings(&fields["args"])));
         let has_file = entries.iter().any(|(_, line, _)| {
             line.contains("-config-file") || line.contains("loaded server conf")
         });
-        let mut member = match words.first_mut().filter(|_| !has_file) {
-            Some(program) => {
-                "etcd".clone_into(program);
-                Some(self.member(text, *line, &words, variables)?)
-            }
-            None => None,
-        };
-        // The lines of the variables may have been cut off.
-        member.take_if(|member| settings["name"] != member.name());
+        let mut member = None;
+        if !has_file && !words.is_empty() {
+            words[0] = "etcd".to_owned();
+            member = Some(self.member(text, *line, &words, variables)?);
+        }
+        // Another name shows that the log lacks the lines about the variables.
         let mut member = match member {
-            Some(member) => member,
-            None => {
+            Some(member) if settings["name"] == member.name() => member,
+            _ => {
                 self.guess(
                     &text.at(*line),
                     Topic::Settings,
@@ -146,7 +142,7 @@ impl Reader<'_> {
         }
         let own = entries.iter().find_map(|(.., fields)| fields["local-member-id"].as_str());
         match own.and_then(|id| peers.remove(id)) {
-            Some(url) if !member.list("initial-advertise-peer-urls").contains(&url) => {
+            Some(url) if !member.peer_urls().contains(&url) => {
                 member.infer("initial-advertise-peer-urls", &url, Origin::Derived)
             }
             Some(_) => {}
@@ -173,7 +169,7 @@ fn fields(line: &str) -> Option<Value> {
 
 /// The command line that gives the settings in a log.
 fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
-    let value = |name: &str| Vec::from_iter(items(&settings[name]).iter().map(plain)).join(",");
+    let value = |name: &str| Vec::from_iter(strings(&settings[name])).join(",");
     let nanos = |name: &str| parse_duration(&value(name)).ok().filter(|nanos| *nanos > 0);
     let mut flags = Vec::from_iter(LOGGED.split(' ').map(|name| (name.to_owned(), value(name))));
     let mut add = |name: &str, value: String| flags.push((name.to_owned(), value));

@@ -1,7 +1,7 @@
 //! Splits a shell script into commands and words, and runs nothing. What only running it could tell
 //! is marked as unknown, and stays so through all expansions.
 
-use super::variables::{assignment, is_of_name, lookup};
+use super::variables::{assignment, lookup, split_name};
 use crate::Setting;
 
 /// It stands before and after the text of an expansion whose value is not known.
@@ -49,7 +49,7 @@ fn unit(text: &str) -> usize {
         [b'$', b'(', ..] => nested(2, ')'),
         [b'$', b'{', ..] => nested(2, '}'),
         [b'$', b'@' | b'*' | b'#' | b'?' | b'!', ..] => 2,
-        [b'$', ..] => text[1..].find(|it| !is_of_name(it)).map_or(text.len(), |at| at + 1),
+        [b'$', ..] => 1 + split_name(&text[1..]).0.len(),
         [b'\\', ..] => text.chars().take(2).map(char::len_utf8).sum(),
         _ => text.chars().take(1).map(char::len_utf8).sum(),
     }
@@ -187,7 +187,7 @@ fn output(command: &str, variables: &[Setting]) -> Option<String> {
 
 /// Source: POSIX.1-2017, Shell Command Language, section 2.6.2.
 fn parameter(text: &str, variables: &[Setting]) -> Option<String> {
-    let (name, rest) = text.split_at(text.find(|it| !is_of_name(it)).unwrap_or(text.len()));
+    let (name, rest) = split_name(text);
     let value = lookup(variables, name).or_else(|| (name == "PWD").then(|| ".".to_owned()));
     let value = value.filter(|value| !value.is_empty() || !rest.starts_with(':'));
     let rest = rest.trim_start_matches(':');

@@ -1,23 +1,33 @@
 //! Reads files of variables, and expands variables as systemd, Compose and Kubernetes do.
 
 use crate::files::Text;
-use crate::{Setting, Source, Unreadable};
+use crate::{Setting, Unreadable};
 
 /// The value of the last variable with a name.
 pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
     variables.iter().rfind(|it| it.name == name).map(|it| it.value.clone())
 }
 
+/// Whether `text` refers to the variable as `$NAME`, `${NAME}` or `$(NAME)`.
+pub fn is_referenced(name: &str, text: &str) -> bool {
+    ["$", "${", "$("].iter().any(|opening| text.contains(&format!("{opening}{name}")))
+}
+
 /// Splits `NAME=value`, if it begins with a valid name.
 pub fn assignment(word: &str) -> Option<(&str, &str)> {
     word.split_once('=').filter(|(name, _)| {
         name.starts_with(|character: char| !character.is_ascii_digit())
-            && name.chars().all(is_of_name)
+            && name.chars().all(is_name_char)
     })
 }
 
-pub fn is_of_name(letter: char) -> bool {
+pub fn is_name_char(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
+}
+
+/// Splits a text after the variable name with which it begins. The name may be empty.
+pub fn split_name(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|letter| !is_name_char(letter)).unwrap_or(text.len()))
 }
 
 /// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
@@ -27,7 +37,7 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
     let mut lines = (1..).zip(text.text.lines());
     while let Some((number, line)) = lines.next() {
         let Some((name, value)) = line.split_once('=') else { continue };
-        let name = name.trim().to_owned();
+        let name = name.trim();
         let mut value = value.trim().to_owned();
         // Comments fail this too. So does `export NAME`, which systemd ignores.
         if assignment(&format!("{name}=")).is_none() {
@@ -43,7 +53,7 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
         if let Some(words) = shlex::split(&value).filter(|_| is_quoted) {
             value = words.concat();
         }
-        variables.push(Setting { place: text.at(number), source: Source::Variable, name, value });
+        variables.push(Setting::variable(text.at(number), name, &value));
     }
     Ok(variables)
 }
@@ -71,7 +81,7 @@ pub fn expand(
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         expanded += before;
-        let bare = after.split_at(after.find(|it| !is_of_name(it)).unwrap_or(after.len()));
+        let bare = split_name(after);
         let braced = after.strip_prefix(open).and_then(|it| it.split_once(close));
         let found = braced.or(Some(bare).filter(|it| syntax == Syntax::Shell && !it.0.is_empty()));
         let Some((reference, after)) = found else {
@@ -79,9 +89,7 @@ pub fn expand(
             continue;
         };
         let (name, more) =
-            reference.split_at(reference.find(|it| !is_of_name(it)).unwrap_or(reference.len()));
-        let (name, more) =
-            if syntax == Syntax::Kubernetes { (reference, "") } else { (name, more) };
+            if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
         let value = lookup(variables, name).filter(|it| !it.is_empty() || !more.starts_with(':'));
         let default = more.trim_start_matches(':').strip_prefix('-').map(str::to_owned);
         expanded += &value.or(default).unwrap_or_else(|| {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use detsim_language::flags::{CONFIG_FILE, is_flag};
+use detsim_record::Located;
 use similar::TextDiff;
 
 use self::spans::{Span, Splice, line_start};
@@ -214,34 +215,36 @@ impl Member {
 impl Edit {
     /// What it does to a deployment, as a sentence that begins with its place or member; `None` for
     /// a derived member.
-    pub fn words(&self, deployment: &Deployment) -> Option<String> {
+    pub fn words(&self, deployment: &Deployment) -> Option<Located> {
         Some(match self {
             Edit::Set { member, flag, value } => {
-                let member = deployment
-                    .understood
-                    .iter()
-                    .find(|it| it.name() == *member && !it.is_derived)?;
-                let place = member.setting(flag).map_or(member.name(), |it| it.place.to_string());
-                let is_set = !value.is_empty();
-                if is_set && member.launcher.kind == LauncherKind::Rancher {
-                    format!("Start k3s or RKE2 with `--etcd-arg {flag}={value}`.")
-                } else if is_set {
-                    format!("{place}: Set {flag} to `{value}`.")
-                } else {
-                    format!("{place}: Remove {flag}.")
+                let mut members = deployment.understood.iter();
+                let member = members.find(|known| known.name() == *member && !known.is_derived)?;
+                let text = match value.as_str() {
+                    "" => format!("Remove {flag}."),
+                    _ if member.launcher.kind == LauncherKind::Rancher => {
+                        return Some(
+                            format!("Start k3s or RKE2 with `--etcd-arg {flag}={value}`.").into(),
+                        );
+                    }
+                    _ => format!("Set {flag} to `{value}`."),
+                };
+                match member.setting(flag) {
+                    Some(setting) => setting.place.locate(text),
+                    None => format!("{}: {text}", member.name()).into(),
                 }
             }
-            Edit::Remove(setting) => format!("{}: Remove {}.", setting.place, setting.spelled()),
+            Edit::Remove(setting) => setting.place.locate(format!("Remove {}.", setting.spelled())),
             Edit::Replace { place, old, new } if new.is_empty() => {
-                format!("{place}: Remove `{}`.", old.trim())
+                place.locate(format!("Remove `{}`.", old.trim()))
             }
             Edit::Replace { place, old, new } => {
-                format!("{place}: Replace `{}` by `{}`.", old.trim(), new.trim())
+                place.locate(format!("Replace `{}` by `{}`.", old.trim(), new.trim()))
             }
             Edit::Insert { place, line, .. } => {
-                format!("{place}: Add `{}`.", line.replace('\n', "` and `"))
+                place.locate(format!("Add `{}`.", line.replace('\n', "` and `")))
             }
-            Edit::KeepData => "Put data-dir and wal-dir on a persistent volume.".to_owned(),
+            Edit::KeepData => "Put data-dir and wal-dir on a persistent volume.".into(),
         })
     }
 }

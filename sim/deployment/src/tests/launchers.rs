@@ -64,7 +64,7 @@ fn a_stateful_set_is_read_with_its_service_also_as_kubectl_prints_them() {
         ("kind: Service\n", "kind: Other\n", "The Service db is assumed"),
         ("replicas: 3", "replicas: 2", "lists 3 members, but the StatefulSet runs 2. fatal=true"),
         ("serviceName: db", "serviceName: x", "name in DNS is db-0.x.default.svc. fatal=true"),
-        ("/readyz", "/healthz?token=1", "etcd has no page /healthz. fatal=true"),
+        ("/readyz", "/healthz?token=1", "etcd has no endpoint /healthz. fatal=true"),
         ("db-2.db:", "db-2.x:", "Peers dial db-2.x"),
         ("livez, port: 2381", "livez, port: 80", "on port 80 always fails"),
         (

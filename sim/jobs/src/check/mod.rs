@@ -164,7 +164,7 @@ impl Results<'_> {
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
         let name = format!("{}.html", directory.free(report_name(record)));
-        directory.put(&name, run_report::html_with_command(record, repeat_command))
+        directory.put(&name, run_report::html(record, repeat_command, None))
     }
 }
 

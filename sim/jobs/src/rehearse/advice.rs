@@ -131,8 +131,7 @@ impl Subject<'_> {
             };
             let remedy = Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""));
             all.push(
-                Concern::warning(format!("{}: {why}", member.place_of(flag)), remedy)
-                    .fatal_if(is_fatal),
+                Concern::warning(member.place_of(flag).locate(why), remedy).fatal_if(is_fatal),
             );
         }
         all.extend(self.own_concerns(step));
@@ -223,11 +222,10 @@ impl Subject<'_> {
             member.launcher.exec_start.is_some() && !member.launcher.is_simple && timeout < takes
         };
         let affected = Vec::from_iter(self.understood().iter().filter(is_too_short));
-        let why = format!(
-            "{}: With a full database, a start can take {} s. systemd then kills etcd each time.",
-            affected.first()?.place,
+        let why = affected.first()?.place.locate(format!(
+            "With a full database, a start can take {} s. systemd then kills etcd each time.",
             takes.as_secs()
-        );
+        ));
         let unset = affected.iter().filter(|it| it.launcher.start_timeout.is_none());
         let starts = unset.filter_map(|it| it.launcher.exec_start.as_ref());
         let edits = starts.map(|it| it.insert("ExecStart", "TimeoutStartSec=infinity"));
@@ -328,11 +326,9 @@ impl Subject<'_> {
         let first = losers.first()?;
         let names = and(losers.iter().map(|it| it.name()).collect());
         Some(Concern {
-            why: format!(
-                "{}: The data of {names} {}.",
-                first.place_of(first.volatile_flag),
-                loss.of(first)?
-            ),
+            why: first
+                .place_of(first.volatile_flag)
+                .locate(format!("The data of {names} {}.", loss.of(first)?)),
             is_fatal: true,
             remedy: Remedy::new(
                 "Move the data to a persistent volume. Restart no member before that.",
@@ -415,12 +411,11 @@ impl Subject<'_> {
         let largest = self.understood().iter().map(|member| number(member, flag, default)).max()?;
         let other =
             self.understood().iter().find(|member| number(member, flag, default) < largest)?;
-        let why = format!(
-            "{}: {} has {}, but another member has {largest}.",
-            other.place_of(flag),
+        let why = other.place_of(flag).locate(format!(
+            "{} has {}, but another member has {largest}.",
             other.name(),
             number(other, flag, default)
-        );
+        ));
         Some(Concern::warning(
             why,
             Remedy::new(
@@ -458,13 +453,12 @@ impl Subject<'_> {
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();
         let needed = takes_s.div_ceil(period_s) + 1;
-        let why = format!(
-            "{}: Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \
+        let why = probe.place.locate(format!(
+            "Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \
              not answer. The kubelet would restart the member.",
-            probe.place,
             show_size(quota),
             probe.path
-        );
+        ));
         let [old, new] =
             [probe.failures.into(), needed].map(|count| format!("failureThreshold: {count}"));
         let remedy = Remedy::new(

@@ -1,11 +1,12 @@
 //! A problem that a step has found, with its remedy.
 
 use detsim_deployment::{Problem, Remedy};
+use detsim_record::Located;
 
 #[derive(Clone, Debug)]
 pub struct Concern {
     /// The reason, in sentences. It is empty if the step's run already shows the reason.
-    pub why: String,
+    pub why: Located,
     /// Whether the concern fails its step, even if the run passes. Otherwise it is at least a
     /// warning.
     pub is_fatal: bool,
@@ -13,12 +14,12 @@ pub struct Concern {
 }
 
 impl Concern {
-    pub fn warning(why: impl Into<String>, remedy: Remedy) -> Concern {
+    pub fn warning(why: impl Into<Located>, remedy: Remedy) -> Concern {
         Concern { why: why.into(), is_fatal: false, remedy }
     }
 
     /// A warning whose remedy the operator applies by hand, because it changes no file.
-    pub fn manual(why: impl Into<String>, action: impl Into<String>) -> Concern {
+    pub fn manual(why: impl Into<Located>, action: impl Into<String>) -> Concern {
         Concern::warning(why, Remedy::new(action, []))
     }
 
@@ -33,6 +34,7 @@ impl Concern {
     }
 
     pub fn of(problem: &Problem) -> Concern {
-        Concern::warning(problem.to_string(), problem.remedy.clone()).fatal_if(problem.is_fatal)
+        Concern::warning(problem.place.locate(&problem.what), problem.remedy.clone())
+            .fatal_if(problem.is_fatal)
     }
 }

@@ -3,6 +3,7 @@
 
 use detsim_campaign::interrupt;
 use detsim_deployment::{Deployment, Edit};
+use detsim_record::Located;
 use detsim_reports::rehearsal::{Decision, Lost, Outcome};
 
 use super::concern::Concern;
@@ -13,7 +14,7 @@ use super::steps::Step;
 pub struct Decisions {
     all: Vec<Decision>,
     /// Each edit of a file, with the title of its decision and its description for the user.
-    edits: Vec<(Edit, String, Option<String>)>,
+    edits: Vec<(Edit, String, Option<Located>)>,
 }
 
 /// Appends the items that a list lacks.
@@ -95,12 +96,15 @@ impl Decisions {
                 decision.loses_data |=
                     outcome == Outcome::Failed && row.lost == Some(Lost::Acknowledged);
                 let seen = row.seen.first().filter(|_| {
-                    why.is_empty()
+                    why.text.is_empty()
                         || outcome == Outcome::Failed
                             && (row.lost == Some(Lost::Acknowledged) || step.step == Step::Runbook)
                 });
-                merge(&mut decision.reasons, seen.map(|seen| format!("{}: {seen}", row.name)));
-                merge(&mut decision.reasons, (!why.is_empty()).then_some(why));
+                merge(
+                    &mut decision.reasons,
+                    seen.map(|seen| format!("{}: {seen}", row.name).into()),
+                );
+                merge(&mut decision.reasons, (!why.text.is_empty()).then_some(why));
                 merge(&mut decision.steps, [row.name]);
                 merge(&mut decision.procedure, remedy.procedure);
                 for edit in remedy.edits {

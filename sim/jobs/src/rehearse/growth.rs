@@ -191,13 +191,17 @@ impl<'a> Growth<'a> {
                  compacts the history, say so with --load compacted-every=TIME instead.",
             );
             all.push(Concern {
-                why: format!("{} {}", self.retention(), self.forecast()),
+                why: member.place_of(RETENTION).locate(format!(
+                    "{} {}",
+                    self.retention(),
+                    self.forecast()
+                )),
                 is_fatal,
                 remedy,
             });
         }
         if needed >= quota {
-            let why = format!("{}: {}", member.place_of(QUOTA), self.forecast());
+            let why = member.place_of(QUOTA).locate(self.forecast());
             let remedy = match QUOTAS.into_iter().find(|quota| needed < *quota as f64) {
                 Some(raised) => Remedy::new(
                     format!("Raise {QUOTA} to {}.", show_size(raised)),
@@ -213,17 +217,16 @@ impl<'a> Growth<'a> {
 
     fn retention(&self) -> String {
         let mode = self.member.get(MODE);
-        let place = self.member.place_of(RETENTION);
         let value = self.member.get(RETENTION).unwrap_or_default();
         match retained(mode.as_deref(), &value, 0.0) {
-            None => format!("{place}: etcd never compacts its history."),
+            None => "etcd never compacts its history.".to_owned(),
             Some(count) if count > 0.0 => {
-                format!("{place}: In the mode revision, {value} means {count} revisions.")
+                format!("In the mode revision, {value} means {count} revisions.")
             }
             Some(_) if value.parse::<u64>().is_ok() => {
-                format!("{place}: {value} means {value} hours of history.")
+                format!("{value} means {value} hours of history.")
             }
-            Some(_) => format!("{place}: etcd keeps {value} of history."),
+            Some(_) => format!("etcd keeps {value} of history."),
         }
     }
 
@@ -237,10 +240,10 @@ impl<'a> Growth<'a> {
                 Concern::manual(why, "Write smaller values, or raise max-request-bytes.").fatal(),
             );
         }
-        let why = format!(
-            "{}: etcd suggests at most 8GB, since it maps the database into memory.",
-            self.member.place_of(QUOTA)
-        );
+        let why = self
+            .member
+            .place_of(QUOTA)
+            .locate("etcd suggests at most 8GB, since it maps the database into memory.");
         (quota(self.member) > QUOTAS[1])
             .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
     }

@@ -291,13 +291,16 @@ fn rounds<'a>(
 
 /// The questions that no step has answered, which the user must check by hand.
 fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
-    let guesses = deployment.guesses.iter().filter(|it| it.topic >= Topic::Storage);
-    let mut all = Vec::from_iter(
-        guesses.map(|it| Unseen { what: it.what.clone(), check: it.settled_by.clone() }),
-    );
+    let mut guesses =
+        Vec::from_iter(deployment.guesses.iter().filter(|guess| guess.topic >= Topic::Storage));
     // The files of several members usually raise the same question, which is listed once.
-    all.sort_by_key(|it| (it.check.clone(), it.subject().to_owned()));
-    all.dedup_by(|later, first| later.subject() == first.subject());
+    guesses.sort_by_key(|guess| (&guess.settled_by, &guess.what.text));
+    guesses.dedup_by_key(|guess| &guess.what.text);
+    let mut all = Vec::from_iter(
+        guesses
+            .iter()
+            .map(|guess| Unseen { what: guess.what.to_string(), check: guess.settled_by.clone() }),
+    );
     all.extend((!options.only.is_empty()).then(|| Unseen {
         what: "--only has left out the other steps.".to_owned(),
         check: "Rehearse without --only.".to_owned(),
@@ -398,11 +401,11 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
 }
 
 fn withdraw_patch(decision: &mut Decision) {
-    let edits = std::mem::take(&mut decision.patched).join(" ");
+    let edits = Vec::from_iter(decision.patched.drain(..).map(|edit| edit.to_string())).join(" ");
     if !edits.is_empty() {
-        decision
-            .procedure
-            .push(format!("This change was rehearsed, and did not fix the problem: {edits}"));
+        decision.procedure.push(
+            format!("This change was rehearsed, and did not fix the problem: {edits}").into(),
+        );
     }
 }
 
@@ -509,7 +512,7 @@ fn refused(Flaw { kind, what, advice }: Flaw) -> Report {
     let decision = Decision {
         title: advice,
         outcome,
-        reasons: seen.clone(),
+        reasons: seen.iter().cloned().map(Into::into).collect(),
         steps: vec![name],
         ..Decision::default()
     };

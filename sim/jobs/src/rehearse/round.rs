@@ -276,7 +276,7 @@ impl<'a> Round<'a> {
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))
             {
-                judged.add(Outcome::Undecided, Concern::manual(what, settled_by));
+                judged.add(Outcome::Undecided, Concern::manual(what.clone(), settled_by));
             }
         }
         if judged.row.outcome > Outcome::Passed

@@ -48,15 +48,12 @@ impl Runbook {
             launcher.kind,
             LauncherKind::Pod | LauncherKind::Container | LauncherKind::Rancher
         );
-        (is_foreign && self.restore_script.is_some()).then(|| Guess {
-            topic: Topic::Scripts,
-            what: format!(
-                "In the rehearsal, your scripts find a systemd unit in place of {}.",
-                launcher.words()
-            ),
-            settled_by: "Try your scripts on a test cluster.".to_owned(),
-            values: String::new(),
-        })
+        let what = format!(
+            "In the rehearsal, your scripts find a systemd unit in place of {}.",
+            launcher.words()
+        );
+        (is_foreign && self.restore_script.is_some())
+            .then(|| Guess::new(Topic::Scripts, what, "Try your scripts on a test cluster."))
     }
 
     /// The path of the snapshot on the hosts.

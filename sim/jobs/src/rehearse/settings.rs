@@ -217,7 +217,7 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     let mut concerns = Vec::new();
     let mut add = |group: &[Ineffective], remedy: &Remedy| {
         concerns.extend(group.iter().map(|Ineffective { setting, fate, is_fatal, .. }| Concern {
-            why: format!("{}: {} {fate}.", setting.place, setting.spelled()),
+            why: setting.place.locate(format!("{} {fate}.", setting.spelled())),
             is_fatal: *is_fatal,
             remedy: remedy.clone(),
         }));
@@ -255,7 +255,7 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     );
     let ended = replaced.iter().filter(|it| it.successor.is_none()).map(|it| it.setting.spelled());
     remedy.procedure.extend(ended.map(|name| {
-        format!("Nothing replaces {name}. First make sure that no client or data needs it.")
+        format!("Nothing replaces {name}. First make sure that no client or data needs it.").into()
     }));
     add(&replaced, &remedy);
     add(&others, &Remedy::new("Correct or remove the settings without an effect.", []));

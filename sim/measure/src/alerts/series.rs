@@ -56,9 +56,9 @@ pub struct Series {
 /// When a scrape began, in nanoseconds, and its page if it succeeded.
 type Scrape<'a> = (u64, Option<&'a Metrics>);
 
-fn value(page: &Metrics, series: &str) -> f64 {
+fn value(metrics: &Metrics, series: &str) -> f64 {
     // `Metrics` leaves out the series of gRPC that are zero.
-    let tables = [&page.counters, &page.gauges, &page.buckets];
+    let tables = [&metrics.counters, &metrics.gauges, &metrics.buckets];
     tables.iter().find_map(|it| it.get(series)).map_or(0.0, |it| *it as f64)
 }
 
@@ -85,8 +85,9 @@ impl Series {
         for operation in &history.operations {
             if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
                 let body = operation.body();
-                let page = if let Some(Body::Metrics(page)) = body { Some(&**page) } else { None };
-                members.entry(operation.member.0).or_default().push((operation.invoked.0, page));
+                let metrics =
+                    if let Some(Body::Metrics(metrics)) = body { Some(&**metrics) } else { None };
+                members.entry(operation.member.0).or_default().push((operation.invoked.0, metrics));
             }
         }
         let scrapes = || members.values().flatten();
@@ -102,11 +103,12 @@ impl Series {
                 name("up"),
                 times().map(|at| Some(latest(at).1.iter().count() as f64)).collect(),
             ));
-            let pages = || scrapes.iter().filter_map(|it| it.1);
-            let plain = pages().flat_map(|it| it.counters.keys().chain(it.gauges.keys()));
+            let successful = || scrapes.iter().filter_map(|it| it.1);
+            let plain = successful().flat_map(|it| it.counters.keys().chain(it.gauges.keys()));
             let plain = plain.filter(|it| READ.contains(&split_series(it).0));
             let (ends, last) = latest(u64::MAX);
-            for series in BTreeSet::from_iter(plain.chain(pages().flat_map(|it| it.buckets.keys())))
+            for series in
+                BTreeSet::from_iter(plain.chain(successful().flat_map(|it| it.buckets.keys())))
             {
                 let grows = last.map_or(0.0, |last| growth(scrapes, last, series));
                 let sample = |at: u64| {

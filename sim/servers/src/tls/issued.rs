@@ -19,7 +19,7 @@ use rustls::{ClientConfig, RootCertStore};
 use time::OffsetDateTime;
 
 use super::session::{Session, key, provider};
-use super::trust::Anybody;
+use super::trust::AcceptAnyCertificate;
 
 /// A certificate and its private key as PEM, for a run that began at this Unix time in seconds.
 ///
@@ -103,11 +103,11 @@ impl Client {
             None => builder.with_no_client_auth(),
         };
         if self.trusted.is_empty() {
-            let anybody = Anybody(provider().signature_verification_algorithms);
-            config.dangerous().set_certificate_verifier(Arc::new(anybody));
+            let verifier = AcceptAnyCertificate(provider().signature_verification_algorithms);
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
         }
-        (config.alpn_protocols, config.resumption) =
-            (vec![protocol.into()], Resumption::disabled());
+        config.alpn_protocols = vec![protocol.into()];
+        config.resumption = Resumption::disabled();
         Ok(config)
     }
 }

@@ -131,8 +131,9 @@ impl Tls {
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![leaf.der().clone()], key)?;
-        // Runs share the configuration, and must not share tickets.
-        (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        // Runs share the configuration, so session tickets would leak from one run into the next.
+        config.resumption = Resumption::disabled();
         Ok(Tls { files: files.into(), config: Arc::new(config) })
     }
 

@@ -14,9 +14,10 @@ use super::ClientFiles;
 fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let wrong = |what: &dyn std::fmt::Display| format!("{flag}: {}: {what}", file.display());
     let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    Some(all.map_err(|it| wrong(&it))?)
-        .filter(|it| !it.is_empty())
-        .ok_or_else(|| wrong(&"it has no certificate"))
+    match all.map_err(|error| wrong(&error))? {
+        none if none.is_empty() => Err(wrong(&"the file contains no certificate in PEM format")),
+        all => Ok(all),
+    }
 }
 
 pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
@@ -26,7 +27,7 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
         None => rustls_native_certs::load_native_certs().certs,
     });
     let provider = rustls::crypto::aws_lc_rs::default_provider();
-    let anybody = Anybody(provider.signature_verification_algorithms);
+    let verifier = AcceptAnyCertificate(provider.signature_verification_algorithms);
     let builder =
         ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider supports them").with_root_certificates(roots);
@@ -41,7 +42,7 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
         None => builder.with_no_client_auth(),
     };
     if files.insecure_skip_tls_verify {
-        config.dangerous().set_certificate_verifier(Arc::new(anybody));
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
     }
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
@@ -49,9 +50,9 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
 
 /// Accepts any certificate whose key the server has, for `--insecure-skip-tls-verify`.
 #[derive(Debug)]
-pub(super) struct Anybody(pub WebPkiSupportedAlgorithms);
+pub(super) struct AcceptAnyCertificate(pub WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

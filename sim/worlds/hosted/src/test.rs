@@ -193,7 +193,7 @@ impl<S: Simulator> Test<S> {
         let stem = self.name().replace("::", "-").replace('/', "-");
         let file = directory.join(format!("{stem}-{}-{seed}.html", S::NAME));
         let written = std::fs::create_dir_all(&directory)
-            .and_then(|()| std::fs::write(&file, run_report::html_with_command(&record, &command)));
+            .and_then(|()| std::fs::write(&file, run_report::html(&record, &command, None)));
         let html_report = match written {
             Ok(()) => file.display().to_string(),
             Err(error) => format!("cannot write {}: {error}", file.display()),

@@ -12,10 +12,13 @@ use std::time::Duration;
 use self::objects::Object;
 use self::pod::Pod;
 use super::Reader;
-use super::images::{is_etcd, items, plain, release, with_program};
+use super::images::{is_etcd, items, release, strings, with_program};
 use super::script::{WITHOUT_SCRIPT, manages_members};
 use super::variables::{Syntax, expand};
 use crate::{LauncherKind, Member, Origin, Remedy, Topic, Unreadable, initial_cluster, url};
+
+/// The kinds of object that can run etcd.
+const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationController"];
 
 /// No cluster of etcd is larger.
 const REPLICAS_MAX: u64 = 9;
@@ -24,11 +27,7 @@ impl Reader<'_> {
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
         let has_controller = all.iter().any(|it| it.is("StatefulSet") || it.is("Deployment"));
-        for owner in all.iter().filter(|object| {
-            ["Pod", "StatefulSet", "Deployment", "ReplicationController"]
-                .iter()
-                .any(|kind| object.is(kind))
-        }) {
+        for owner in all.iter().filter(|object| WORKLOADS.iter().any(|kind| object.is(kind))) {
             let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
             let container =
                 containers.filter(|it| is_etcd(it)).max_by_key(|it| it["name"] == "etcd");
@@ -77,12 +76,10 @@ impl Reader<'_> {
     fn pod(&mut self, pod: &Pod<'_>, replicas: u64) -> Result<Member, Unreadable> {
         let variables = pod.variables(&mut self.found.guesses);
         let place = pod.owner.at("containers");
-        let words = ["command", "args"].iter().flat_map(|key| items(&pod.container[key]));
-        let words = with_program(
-            words
-                .map(|word| expand(&plain(word), Syntax::Kubernetes, &variables, &mut Vec::new()))
-                .collect(),
-        );
+        let words = strings(&pod.container["command"]).chain(strings(&pod.container["args"]));
+        let words =
+            words.map(|word| expand(&word, Syntax::Kubernetes, &variables, &mut Vec::new()));
+        let words = with_program(words.collect());
         self.mounted = pod.files();
         let environment = [pod.shell_variables(), variables.clone()].concat();
         let read = self.member(&pod.owner.text, place.line, &words, environment)?;
@@ -101,9 +98,8 @@ impl Reader<'_> {
             self.read_config_file(&mut member)?;
         }
         self.mounted.clear();
-        let is_static = pod.owner.is("Pod")
-            && pod.all.iter().all(|it| it.is("Pod"))
-            && pod.spec()["hostNetwork"] == true;
+        let is_static =
+            pod.owner.is("Pod") && pod.all.iter().all(|it| it.is("Pod")) && pod.has_host_network();
         member.launcher.kind = if is_static { LauncherKind::StaticPod } else { LauncherKind::Pod };
         member.launcher.restart = (pod.spec()["restartPolicy"] != "Never").then_some("always");
         member.launcher.stop_timeout =
@@ -112,7 +108,7 @@ impl Reader<'_> {
             .into_iter()
             .filter_map(|key| self.probe(pod, key, &member))
             .collect();
-        if pod.spec()["hostNetwork"] != true {
+        if !pod.has_host_network() {
             (member.addresses, member.hostname) = (vec![pod.address], Some(pod.name.clone()));
             // A name without a dot resolves only if it is that of a Service.
             let services = pod.all.iter().filter(|it| pod.is_selected_by(it)).map(Object::name);
@@ -149,27 +145,23 @@ impl Reader<'_> {
         for setting in member.written().iter().filter(|setting| setting.value.contains("$(")) {
             let what = format!("etcd gets {} with its `$(...)` unexpanded.", setting.spelled());
             let remedy = Remedy::new("Define each variable in `env`, above its first use.", []);
-            self.found.problems.push(setting.place.reject(what, remedy));
+            self.reject(&setting.place, what, remedy);
         }
     }
 
     fn check_replicas(&mut self, pods: &[Pod<'_>], members: &[Member]) {
         let first = &pods[0];
-        let owner = pods[0].owner;
+        let owner = first.owner;
         let replicas = pods.len();
         let wanted = members[0].listed().len();
         if owner.is("StatefulSet") && wanted > replicas {
-            let edit = owner
-                .at("replicas")
-                .replace(&format!("replicas: {replicas}"), &format!("replicas: {wanted}"));
+            let place = owner.at("replicas");
+            let edit =
+                place.replace(&format!("replicas: {replicas}"), &format!("replicas: {wanted}"));
             let what = format!(
                 "initial-cluster lists {wanted} members, but the StatefulSet runs {replicas}."
             );
-            self.found.problems.push(
-                owner
-                    .at("replicas")
-                    .reject(what, Remedy::new(format!("Set replicas to {wanted}."), [edit])),
-            );
+            self.reject(&place, what, Remedy::new(format!("Set replicas to {wanted}."), [edit]));
         }
         if replicas == 1 {
             return drop(self.probe(first, "readinessProbe", &members[0]));
@@ -181,23 +173,16 @@ impl Reader<'_> {
             let what = format!("All replicas have the same data directory, in the claim {claim}.");
             let remedy =
                 Remedy::new("Give each member a volume of its own, with volumeClaimTemplates.", []);
-            self.found.problems.push(first.owner.at("claimName").reject(what, remedy));
+            self.reject(&owner.at("claimName"), what, remedy);
         }
-        if !first.owner.is("StatefulSet") {
+        if !owner.is("StatefulSet") {
             let what = "These pods get new names whenever they are replaced, so they cannot list each other.";
-            self.found.problems.push(
-                first
-                    .owner
-                    .at("replicas")
-                    .reject(what, Remedy::new("Run the members as a StatefulSet.", [])),
-            );
-            return;
+            let remedy = Remedy::new("Run the members as a StatefulSet.", []);
+            return self.reject(&owner.at("replicas"), what, remedy);
         }
         for (pod, member) in pods.iter().zip(members) {
-            if let Some((_, listed)) =
-                member.listed().iter().find(|(name, _)| *name == member.name())
-            {
-                self.check_discovery(pod, member, url::host(listed));
+            if let Some(listed) = member.own_entry() {
+                self.check_discovery(pod, member, url::host(&listed));
             }
         }
     }

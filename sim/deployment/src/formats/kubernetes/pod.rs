@@ -9,7 +9,7 @@ use super::objects::{Object, named};
 use crate::access::Access;
 use crate::container::{Container, Network, Volume, bytes};
 use crate::files::Text;
-use crate::formats::images::{items, plain};
+use crate::formats::images::{items, plain, strings};
 use crate::formats::variables::{Syntax, expand};
 use crate::formats::{THIS_HOST, shell};
 use crate::{Guess, Setting, Topic};
@@ -27,6 +27,10 @@ pub struct Pod<'a> {
 impl Pod<'_> {
     pub fn spec(&self) -> &Value {
         &self.owner.pod()["spec"]
+    }
+
+    pub fn has_host_network(&self) -> bool {
+        self.spec()["hostNetwork"] == true
     }
 
     /// If the manifest leaves it to `kubectl`, it is the one that the manifest's own URLs have.
@@ -65,7 +69,7 @@ impl Pod<'_> {
             }
             "metadata.namespace" => self.namespace().to_owned(),
             "status.podIP" => self.address.to_string(),
-            "status.hostIP" if self.spec()["hostNetwork"] == true => self.address.to_string(),
+            "status.hostIP" if self.has_host_network() => self.address.to_string(),
             "spec.nodeName" if self.owner.is("Pod") => THIS_HOST.to_owned(),
             _ => {
                 let (kind, key) =
@@ -85,7 +89,7 @@ impl Pod<'_> {
             (shell::ADDRESS, self.address.to_string()),
             (shell::FULL_NAME, full.unwrap_or(self.name.clone())),
         ];
-        let known = known.iter().filter(|_| self.spec()["hostNetwork"] != true);
+        let known = known.iter().filter(|_| !self.has_host_network());
         known.map(|(name, value)| Setting::variable(self.owner.at("kind"), name, value)).collect()
     }
 
@@ -132,7 +136,7 @@ impl Pod<'_> {
             } else if let Some(path) = from["fieldRef"]["fieldPath"].as_str() {
                 self.field(path).ok_or(path.to_owned())
             } else if from.is_null() {
-                let written = items(&variable["value"]).first().map(plain).unwrap_or_default();
+                let written = strings(&variable["value"]).next().unwrap_or_default();
                 Ok(expand(&written, Syntax::Kubernetes, &all, &mut Vec::new()))
             } else {
                 Err("a Secret or a resource".to_owned())
@@ -228,7 +232,7 @@ impl Pod<'_> {
             // The kubelet creates a new container for each start.
             root: Volume::Memory,
             working_dir: self.container["workingDir"].as_str().unwrap_or("/").into(),
-            network: if self.spec()["hostNetwork"] == true { Network::Host } else { Network::Pod },
+            network: if self.has_host_network() { Network::Host } else { Network::Pod },
             is_colocated: false,
             has_scripts: plain(&self.container["image"]).contains("bitnami")
                 && self.container["command"].is_null(),

@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::pod::Pod;
 use crate::formats::Reader;
-use crate::formats::images::{items, plain};
+use crate::formats::images::{items, plain, strings};
 use crate::{Member, Place, Probe, Remedy, Topic, url};
 
 /// What the paths that etcd answers begin with.
-const PAGES: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
+const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
 
 impl Reader<'_> {
     /// The probe under a key, unless it has none that can fail while etcd runs.
@@ -21,7 +21,7 @@ impl Reader<'_> {
             .filter(|probe| probe.is_object() && probe["tcpSocket"].is_null())?;
         let place = pod.owner.at(key);
         let request = &probe["httpGet"];
-        let command = Vec::from_iter(items(&probe["exec"]["command"]).iter().map(plain)).join(" ");
+        let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
         let is_command =
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
         let named =
@@ -53,9 +53,10 @@ impl Reader<'_> {
                 "etcd does not serve it there"
             };
             let remedy = plain_port(member, &dialed, request["host"].as_str().unwrap_or("0.0.0.0"));
-            self.found.problems.push(
-                place
-                    .reject(format!("The {key} on port {port} always fails, since {why}."), remedy),
+            self.reject(
+                &place,
+                format!("The {key} on port {port} always fails, since {why}."),
+                remedy,
             );
             return None;
         } else if !is_served && !is_command {
@@ -70,13 +71,13 @@ impl Reader<'_> {
         }
         let path =
             path_of(request["path"].as_str().unwrap_or(if is_command { "health" } else { "" }));
-        if is_served && !PAGES.contains(&path.split(['/', '?']).nth(1).unwrap_or_default()) {
+        if is_served && !ENDPOINTS.contains(&path.split(['/', '?']).nth(1).unwrap_or_default()) {
             let right = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
                 format!("Let the {key} request {right}."),
                 request["path"].is_string().then(|| place.replace(&path, right)),
             );
-            self.found.problems.push(place.reject(format!("etcd has no page {path}."), remedy));
+            self.reject(&place, format!("etcd has no endpoint {path}."), remedy);
             return None;
         }
         Some(Probe {
@@ -120,11 +121,11 @@ fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
 
 /// A path with only the parameters that etcd reads. Others may be secret.
 fn path_of(written: &str) -> String {
-    let (page, query) = written.split_once('?').unwrap_or((written, ""));
+    let (endpoint, query) = written.split_once('?').unwrap_or((written, ""));
     let known = query.split('&').filter(|parameter| {
         ["exclude=", "serializable=", "verbose"].iter().any(|name| parameter.starts_with(name))
     });
-    format!("/{}?{}", page.trim_start_matches('/'), Vec::from_iter(known).join("&"))
+    format!("/{}?{}", endpoint.trim_start_matches('/'), Vec::from_iter(known).join("&"))
         .trim_end_matches('?')
         .to_owned()
 }

@@ -38,9 +38,7 @@ impl Reader<'_> {
                  and apply the file again.",
                 owner.name()
             );
-            self.found
-                .problems
-                .push(owner.at("readinessProbe").reject(what, remedy.then(recreate)));
+            self.reject(&owner.at("readinessProbe"), what, remedy.then(recreate));
         }
         let Some(own) = pod.subdomain_name().filter(|_| host.split('.').next() == Some(&pod.name))
         else {
@@ -58,7 +56,7 @@ impl Reader<'_> {
                 "Use the StatefulSet's serviceName and namespace in all peer URLs.",
                 [],
             );
-            self.found.problems.push(member.place_of("initial-cluster").reject(what, remedy));
+            self.reject(&member.place_of("initial-cluster"), what, remedy);
         }
         self.check_service(pod, waits);
     }
@@ -79,11 +77,8 @@ impl Reader<'_> {
         };
         if !pod.is_selected_by(service) {
             let remedy = Remedy::new("Give the Service the selector of the StatefulSet.", []);
-            self.found.problems.push(
-                service
-                    .at("selector")
-                    .reject("It selects none of the pods, so their names do not resolve.", remedy),
-            );
+            let what = "This Service selects none of the pods, so their names do not resolve.";
+            self.reject(&service.at("selector"), what, remedy);
         }
         if service.value["spec"]["clusterIP"] != "None" {
             let remedy = Remedy::new(
@@ -93,7 +88,7 @@ impl Reader<'_> {
             let remedy =
                 remedy.then("That field is immutable, so delete the Service and create it again.");
             self.found.problems.push(
-                service.at("spec").doubt(
+                service.at("spec").warn(
                     "Kubernetes promises names of pods only with a headless Service.",
                     remedy,
                 ),
@@ -103,11 +98,8 @@ impl Reader<'_> {
             let what =
                 "A pod's name resolves only once it is ready, which needs peers that resolve it.";
             let edit = set(service, "publishNotReadyAddresses", "true", "selector");
-            self.found.problems.push(
-                service
-                    .at("spec")
-                    .reject(what, Remedy::new("Set publishNotReadyAddresses to true.", [edit])),
-            );
+            let remedy = Remedy::new("Set publishNotReadyAddresses to true.", [edit]);
+            self.reject(&service.at("spec"), what, remedy);
         }
     }
 }

@@ -15,9 +15,7 @@ use super::variables::{self, Syntax, assignment, expand, lookup};
 use super::{Reader, THIS_HOST, not_found};
 use crate::container::Container;
 use crate::files::Text;
-use crate::{
-    Launcher, LauncherKind, Member, Place, Problem, Remedy, Setting, Source, Topic, Unreadable,
-};
+use crate::{Launcher, LauncherKind, Member, Place, Problem, Remedy, Setting, Topic, Unreadable};
 
 /// Where drop-ins lie, from the lowest precedence to the highest.
 const UNIT_DIRECTORIES: [&str; 4] =
@@ -80,15 +78,17 @@ impl Reader<'_> {
         let name = unit.path.file_name().unwrap_or_default().to_string_lossy();
         let mut specifiers = SpecifierContext::with_unit_name(&name);
         specifiers.set("p", name.split(['@', '.']).next().unwrap_or_default());
-        ["H", "l", "m"].iter().for_each(|it| specifiers.set(it, THIS_HOST));
+        for letter in ["H", "l", "m"] {
+            specifiers.set(letter, THIS_HOST);
+        }
         // An instance of a template is usually named after its host.
-        ["i", "I"]
-            .iter()
-            .filter(|_| name.contains("@."))
-            .for_each(|it| specifiers.set(it, THIS_HOST));
-        [("S", "/var/lib"), ("E", "/etc"), ("t", "/run")]
-            .iter()
-            .for_each(|it| specifiers.set(it.0, it.1));
+        if name.contains("@.") {
+            specifiers.set("i", THIS_HOST);
+            specifiers.set("I", THIS_HOST);
+        }
+        specifiers.set("S", "/var/lib");
+        specifiers.set("E", "/etc");
+        specifiers.set("t", "/run");
         let mut all = directives(unit, &specifiers)?;
         for path in self.drop_ins(&unit.path, &name) {
             all.extend(directives(&self.files.read(&path)?, &specifiers)?);
@@ -110,7 +110,7 @@ impl Reader<'_> {
             }
             [.., last] => {
                 let why = "systemd refuses a second ExecStart: put an empty `ExecStart=` before it";
-                return last.text.at(last.line).refuse(why);
+                return last.place().refuse(why);
             }
         };
         let words = self.command(start, &variables)?;
@@ -119,7 +119,7 @@ impl Reader<'_> {
         member.launcher = Launcher { environment_files, tool_variables, ..launcher(&all, start) };
         // An engine or a script may fork.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
-        self.found.problems.extend(unmet_promises(&all).filter(|_| is_direct));
+        self.found.problems.extend(fatal_directives(&all).filter(|_| is_direct));
         // An engine starts its containers outside the unit, and `+` lifts all confinement.
         if member.container.is_none() && !start.value.starts_with('+') {
             member.access = sandboxing::access(&all);
@@ -184,8 +184,7 @@ impl Reader<'_> {
         for directive in inline {
             for (name, value) in directive.words()?.iter().filter_map(|word| assignment(word)) {
                 let place = directive.text.find(name, directive.line);
-                let value = value.to_owned();
-                all.push(Setting { place, source: Source::Variable, name: name.to_owned(), value });
+                all.push(Setting::variable(place, name, value));
             }
         }
         for directive in files {
@@ -232,10 +231,9 @@ impl Reader<'_> {
             }
         }
         self.note_unset(&start.place(), unset);
-        words
-            .iter_mut()
-            .take(1)
-            .for_each(|it| *it = it.trim_start_matches(['-', '+', '!']).to_owned());
+        if let Some(program) = words.first_mut() {
+            *program = program.trim_start_matches(['-', '+', '!']).to_owned();
+        }
         Ok(words)
     }
 }
@@ -255,10 +253,10 @@ fn exports(file: &Text) -> impl Iterator<Item = Problem> {
 }
 
 /// The directives with which systemd ends an etcd that works.
-fn unmet_promises(all: &[Directive]) -> impl Iterator<Item = Problem> {
+fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     ["Type", "WatchdogSec", "RuntimeMaxSec"].into_iter().filter_map(|key| {
-        let Directive { text, line, value, .. } =
-            all.iter().rfind(|directive| directive.key == key)?;
+        let directive = all.iter().rfind(|directive| directive.key == key)?;
+        let value = &directive.value;
         let (what, right) = match (key, value.as_str()) {
             ("Type", "forking" | "oneshot" | "dbus") => {
                 ("etcd stays in the foreground, so its start never ends.", "notify")
@@ -269,7 +267,7 @@ fn unmet_promises(all: &[Directive]) -> impl Iterator<Item = Problem> {
             }
             _ => ("systemd stops etcd after this time, on all hosts alike.", "infinity"),
         };
-        let place = text.at(*line);
+        let place = directive.place();
         Some(place.reject(
             what,
             Remedy::new(format!("Set {key} to {right}."), [place.replace(value, right)]),
@@ -332,11 +330,10 @@ fn tested(command: &str) -> Option<String> {
 
 /// The absolute paths that a command line passes to `rm`.
 fn removed(command: &str) -> Vec<String> {
-    let of = |simple: &str| {
-        let words = simple.split([' ', '"', '\'']).skip_while(|it| program(it) != "rm").skip(1);
-        words.filter(|it| it.starts_with('/')).map(str::to_owned).collect::<Vec<String>>()
-    };
-    command.split([';', '&', '|']).flat_map(of).collect()
+    let arguments = command.split([';', '&', '|']).flat_map(|simple| {
+        simple.split([' ', '"', '\'']).skip_while(|word| program(word) != "rm").skip(1)
+    });
+    arguments.filter(|word| word.starts_with('/')).map(str::to_owned).collect()
 }
 
 fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {

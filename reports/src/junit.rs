@@ -35,8 +35,8 @@ pub fn xml(runs: &[RunSummary]) -> String {
 /// A suite's tally for programs. JUnit itself counts accepted runs as passed, and undecided ones as
 /// failed.
 fn properties(world: Option<&str>, tally: &Tally) -> String {
-    let mut all = Vec::from_iter(world.map(|it| ("world", it.to_owned())));
-    all.extend(tally.servers.iter().map(|it| ("server", it.clone())));
+    let mut all = Vec::from_iter(world.map(|name| ("world", name.to_owned())));
+    all.extend(tally.servers.iter().map(|server| ("server", server.clone())));
     all.extend(tally.counts().map(|(name, count)| (name, count.to_string())));
     let mut text = String::from("    <properties>\n");
     for (name, value) in all {
@@ -79,8 +79,9 @@ pub struct Case {
 
 /// A document with one suite of `cases`.
 pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
-    let count =
-        |predicate: fn(&CaseResult) -> bool| cases.iter().filter(|it| predicate(&it.state)).count();
+    let count = |predicate: fn(&CaseResult) -> bool| {
+        cases.iter().filter(|case| predicate(&case.state)).count()
+    };
     let counts = format!(
         "name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{}\"",
         attribute(name),

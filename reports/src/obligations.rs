@@ -61,7 +61,11 @@ impl Totals {
 
     /// The rules that checked nothing.
     pub fn idle(&self) -> Vec<&str> {
-        self.0.iter().filter(|(_, it)| it.checked == 0).map(|(rule, _)| rule.as_str()).collect()
+        self.0
+            .iter()
+            .filter(|(_, counts)| counts.checked == 0)
+            .map(|(rule, _)| rule.as_str())
+            .collect()
     }
 
     /// A line for the terminal on how many rules checked something; none if there are no rules.
@@ -74,7 +78,7 @@ impl Totals {
 
     /// The section of a sweep's report.
     pub fn section(&self) -> Markup {
-        section(self.0.iter().map(|(rule, it)| (rule.as_str(), it)))
+        section(self.0.iter().map(|(rule, counts)| (rule.as_str(), counts)))
     }
 }
 
@@ -84,14 +88,14 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
     if rules.is_empty() {
         return Markup::default();
     }
-    rules.sort_by_key(|(_, it)| (it.checked > 0, it.exempted.is_empty()));
-    let checked = rules.iter().map(|(_, it)| it.checked).sum();
-    let exempted = rules.iter().flat_map(|(_, it)| it.exempted.values()).sum();
-    let idle = rules.iter().filter(|(_, it)| it.checked == 0).count();
+    rules.sort_by_key(|(_, counts)| (counts.checked > 0, counts.exempted.is_empty()));
+    let checked = rules.iter().map(|(_, counts)| counts.checked).sum();
+    let exempted = rules.iter().flat_map(|(_, counts)| counts.exempted.values()).sum();
+    let idle = rules.iter().filter(|(_, counts)| counts.checked == 0).count();
     let mut table = Table::new(["rule"]).numbers(["checked"]).texts(["exempted"]);
-    for (rule, it) in &rules {
-        let row = cells![Cell::from(*rule).class("name"), it.checked, it.exemptions()];
-        table.row_with_class((it.checked == 0).then_some("never"), row);
+    for (rule, counts) in &rules {
+        let row = cells![Cell::from(*rule).class("name"), counts.checked, counts.exemptions()];
+        table.row_with_class((counts.checked == 0).then_some("never"), row);
     }
     html! {
         section {

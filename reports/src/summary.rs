@@ -114,15 +114,19 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     if scenarios.len() <= ROWS_MAX {
         return runs.to_vec();
     }
-    let directory = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
+    let directory =
+        |scenario: &str| scenario.rsplit_once('/').map(|(parent, _)| format!("{parent}/"));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for directory in scenarios.iter().filter_map(|scenario| directory(scenario)) {
         *counts.entry(directory).or_default() += 1;
     }
     let row = |run: &RunSummary| {
-        let counted = directory(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
+        let counted =
+            directory(&run.scenario).map(|parent| format!("{parent} ({})", counts[&parent]));
         let mut row = run.clone();
-        row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
+        row.remarks
+            .iter_mut()
+            .for_each(|remark| *remark = format!("in {}, {remark}", run.scenario));
         row.scenario = counted.unwrap_or(row.scenario);
         if run.verdict == Verdict::Skipped {
             // The command says it once for all rows.
@@ -248,23 +252,24 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         // Each scenario falls short for a reason of its own.
         let mut listed = BTreeSet::from([&first.scenario]);
         for run in
-            group.runs.iter().filter(|it| it.overruled.is_some() && listed.insert(&it.scenario))
+            group.runs.iter().filter(|run| run.overruled.is_some() && listed.insert(&run.scenario))
         {
             let _ = writeln!(text, "  {}: {}", run.scenario, run.explanation);
         }
-        let consequences = first.small.as_ref().map_or(&first.consequences, |it| &it.consequences);
+        let consequences =
+            first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
         if !consequences.is_empty() {
             let _ = writeln!(text, "  consequences: {}", diagnosis::list(consequences, 3));
         }
         let mut named = BTreeSet::new();
         for run in &group.runs {
-            for other in run.also.iter().filter(|it| named.insert(*it)) {
+            for other in run.also.iter().filter(|other| named.insert(*other)) {
                 let _ =
                     writeln!(text, "  also {other}, in {} with seed {}", run.scenario, run.seed);
             }
         }
         if let Some(html_report) =
-            first.small.as_ref().map(|it| &it.html_report).or(first.html_report.as_ref())
+            first.small.as_ref().map(|small| &small.html_report).or(first.html_report.as_ref())
         {
             let _ = writeln!(text, "  {directory}/{html_report}");
         }

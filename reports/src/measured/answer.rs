@@ -62,7 +62,8 @@ fn verdict(subject: &Subject) -> String {
     let why = match (subject.shortfall(), results.iter().find(|result| !result.holds)) {
         (Some((offered, _)), _) => {
             let mut errors = subject.runs.iter().filter_map(|run| run.usual_error.as_ref());
-            let is_late = errors.all(|it| it.contains("deadline") || it.contains("timed out"));
+            let is_late =
+                errors.all(|error| error.contains("deadline") || error.contains("timed out"));
             let how = if is_late { "did not keep up" } else { "failed requests" };
             format!("the cluster {how}, and served {rate} of {}", show(Unit::Rate, offered))
         }
@@ -92,6 +93,6 @@ fn latency(subject: &Subject, (kind, name): (&str, &str)) -> Option<String> {
         }
         time => format!("{time} at p99"),
     };
-    let median = subject.median(&format!("{kind}.p50_ns")).filter(|it| it.is_finite())?;
+    let median = subject.median(&format!("{kind}.p50_ns")).filter(|nanos| nanos.is_finite())?;
     Some(format!("{name} take {} at the median, and {tail}.", show(Unit::Time, median)))
 }

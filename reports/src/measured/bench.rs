@@ -64,7 +64,8 @@ impl Comparison {
         let is_missing = |figure: &&Figure| {
             now.estimate(figure.key).is_none() && then.estimate(figure.key).is_some()
         };
-        let missing = COMPARED.iter().filter(is_missing).map(|it| it.name.to_owned()).collect();
+        let missing =
+            COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned()).collect();
         let zones_now = now.by_zone();
         let mut in_zones = Vec::new();
         for (zone, then) in then.by_zone() {
@@ -86,8 +87,8 @@ impl Comparison {
     fn names(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
         self.changes
             .iter()
-            .filter(|it| is_selected(it))
-            .map(|it| it.figure.name.to_owned())
+            .filter(|change| is_selected(change))
+            .map(|change| change.figure.name.to_owned())
             .collect()
     }
 
@@ -118,7 +119,7 @@ impl Comparison {
     }
 
     fn has_too_few_runs(&self) -> bool {
-        self.changes.iter().all(|it| it.difference == Difference::TooFewSamples)
+        self.changes.iter().all(|change| change.difference == Difference::TooFewSamples)
     }
 
     /// What a baseline adds to the verdicts of the runs. A test that cannot fail does not pass.
@@ -139,8 +140,8 @@ impl Comparison {
         let sentences = [
             sentence("B cannot be compared in", self.missing.clone()),
             sentence("Only more seeds can tell whether B is worse in", self.possible_regressions()),
-            sentence("B is better in", self.names(|it| it.is_worse() == Some(false))),
-            sentence("B is worse in", self.names(|it| it.is_worse() == Some(true))),
+            sentence("B is better in", self.names(|change| change.is_worse() == Some(false))),
+            sentence("B is worse in", self.names(|change| change.is_worse() == Some(true))),
             sentence(
                 &format!("This is a regression of more than {tolerance} in"),
                 self.regressions(),
@@ -162,7 +163,7 @@ impl Comparison {
             .texts([""]);
         for change in &self.changes {
             let [[a, a_reach], [b, b_reach]] =
-                change.estimates.map(|it| estimate_cells(&change.figure, &it));
+                change.estimates.map(|estimate| estimate_cells(&change.figure, &estimate));
             let is_worse = change.is_worse();
             let ratio = change.ratio();
             let ratio = if ratio.is_normal() && is_worse.is_some() {
@@ -262,7 +263,9 @@ pub(super) fn requests(subject: &Subject) -> Table {
             continue;
         }
         let medians = figures.map(|(_, key, unit)| {
-            subject.median(&format!("{kind}.{key}")).map_or("-".to_owned(), |it| show(unit, it))
+            subject
+                .median(&format!("{kind}.{key}"))
+                .map_or("-".to_owned(), |median| show(unit, median))
         });
         table.labelled_row(*kind, medians);
         let samples = subject.samples(&format!("{kind}.outage_ns"));
@@ -371,11 +374,14 @@ impl Report {
                 tables: vec![comparison.table()],
             }
         }));
-        parts.extend(self.subjects.iter().map(|subject| Part {
-            heading: subject.title(),
-            answer: [answer::sentences(subject), alerts(subject)].concat(),
-            tables:
-                [requests, causes::zones, causes::parts, expectations].map(|it| it(subject)).into(),
+        parts.extend(self.subjects.iter().map(|subject| {
+            Part {
+                heading: subject.title(),
+                answer: [answer::sentences(subject), alerts(subject)].concat(),
+                tables: [requests, causes::zones, causes::parts, expectations]
+                    .map(|table_of| table_of(subject))
+                    .into(),
+            }
         }));
         Layout::new(parts, &self.subjects, &self.tally)
     }

@@ -44,7 +44,8 @@ impl<'a> Layout<'a> {
     pub fn text(&self) -> String {
         let list =
             |heading: &str, lines: &[String]| format!("{heading}\n  {}\n", lines.join("\n  "));
-        let mut blocks = Vec::from_iter(self.parts.iter().map(|it| list(&it.heading, &it.answer)));
+        let mut blocks =
+            Vec::from_iter(self.parts.iter().map(|part| list(&part.heading, &part.answer)));
         blocks.extend((!self.notes.is_empty()).then(|| list(TRUST, &self.notes)));
         for Part { heading, tables, .. } in self.with_tables() {
             blocks.extend((self.with_tables().count() > 1).then(|| format!("{heading}\n")));

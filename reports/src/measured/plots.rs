@@ -20,13 +20,13 @@ type Curve = (String, Vec<(f64, u64, String)>);
 /// Draws curves on a logarithmic axis of latency, whose top stands for no answer. Without a latency
 /// to draw, there is no plot.
 fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
-    let all = || curves.iter().flat_map(|it| &it.1).map(|it| it.1);
-    let answered = || all().filter(|it| (1..NEVER).contains(it));
+    let all = || curves.iter().flat_map(|(_, points)| points).map(|(_, latency, _)| *latency);
+    let answered = || all().filter(|latency| (1..NEVER).contains(latency));
     let Some((least, most)) = answered().min().zip(answered().max()) else {
         return Markup::default();
     };
     let scale = Scale::up_to_mark(least, most);
-    let never = all().any(|it| it == NEVER).then_some(NEVER);
+    let never = all().any(|latency| latency == NEVER).then_some(NEVER);
     // The labels of faults need the space at the top.
     let top = if plot.events.is_empty() { 1.0 } else { 0.92 };
     let answered_top = if never.is_some() { top - 0.1 } else { top };
@@ -35,7 +35,9 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let y_labels = never
         .into_iter()
         .chain(scale.marks())
-        .map(|it| (height(it), if it == NEVER { "never".to_owned() } else { measured(it) }))
+        .map(|latency| {
+            (height(latency), if latency == NEVER { "never".to_owned() } else { measured(latency) })
+        })
         .collect();
     let line = |(name, points): &Curve| {
         let point = |(x, y, tooltip): &(f64, u64, String)| Point {
@@ -51,20 +53,20 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
 fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> {
     let decade = 10_f64.powf((most / 4.0).log10().floor());
     let step = [1.0, 2.0, 5.0]
-        .map(|it| it * decade)
+        .map(|factor| factor * decade)
         .into_iter()
-        .find(|it| most / it <= 10.0)
+        .find(|step| most / step <= 10.0)
         .unwrap_or(10.0 * decade);
     (0..=10)
-        .map(|it| f64::from(it) * step)
-        .filter(|it| *it <= most)
-        .map(|it| (it / most, show(it)))
+        .map(|tick| f64::from(tick) * step)
+        .filter(|value| *value <= most)
+        .map(|value| (value / most, show(value)))
         .collect()
 }
 
 /// Latency by percentile. Each further nine takes the same width, as in HdrHistogram's plots.
 pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
-    let most = all.iter().map(|it| it.1.len()).max().unwrap_or(0);
+    let most = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
     let nines = (most.max(10) as f64).log10().ceil().min(4.0);
     let curve = |(name, latencies): &(String, &Latencies)| {
         let point = |step: u32| {
@@ -77,7 +79,7 @@ pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
     let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99].map(|percentile: f64| {
         ((2.0 - (100.0 - percentile).log10()) / nines, format!("p{percentile}"))
     });
-    let x_labels = labels.into_iter().filter(|it| it.0 < 1.001).collect();
+    let x_labels = labels.into_iter().filter(|(position, _)| *position < 1.001).collect();
     draw(
         Plot { label: "latency by percentile", x_labels, ..Plot::default() },
         all.iter().map(curve).collect(),
@@ -93,13 +95,15 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
     ];
     let of_kind = |kind| {
         Vec::from_iter(
-            subjects.iter().filter_map(|it| Some((name(it), &it.requests_of(kind)?.latencies))),
+            subjects
+                .iter()
+                .filter_map(|subject| Some((name(subject), &subject.requests_of(kind)?.latencies))),
         )
     };
     html! { section {
         h2 { "Latency by percentile" }
         p.rest { "The requests of all seeds count together. The axis of latency is logarithmic." }
-        @for (curves, heading) in kinds.map(|it| (of_kind(it.0), it.1)) {
+        @for (curves, heading) in kinds.map(|(kind, title)| (of_kind(kind), title)) {
             @if !curves.is_empty() { h3 { (heading) } (percentiles(&curves)) }
         }
     } }
@@ -107,11 +111,11 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
 
 /// The steps of a subject's ramp, or its whole load as one step. Each is the median of the seeds.
 fn steps(subject: &Subject) -> Vec<Interval> {
-    let count = subject.runs.iter().map(|it| it.ramp.len()).min().unwrap_or(0);
+    let count = subject.runs.iter().map(|run| run.ramp.len()).min().unwrap_or(0);
     let step = |index: usize| {
         let median = |of: fn(&Interval) -> f64| {
             Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
-                .map_or(0.0, |it| it.median)
+                .map_or(0.0, |estimate| estimate.median)
         };
         Interval {
             at: 0,
@@ -121,15 +125,17 @@ fn steps(subject: &Subject) -> Vec<Interval> {
             p99: median(|step| step.p99 as f64) as u64,
         }
     };
-    let whole =
-        subject.requests_of("all").and_then(|it| Interval::of(0, it)).filter(|_| count == 0);
+    let whole = subject
+        .requests_of("all")
+        .and_then(|requests| Interval::of(0, requests))
+        .filter(|_| count == 0);
     (0..count).map(step).chain(whole).collect()
 }
 
 /// The p50 and p99 latency of all requests against the offered rate, unless there is only one rate.
 pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
-    let most = 1.05 * all.iter().flatten().map(|it| it.offered).fold(1.0, f64::max);
+    let most = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
     if all.iter().flatten().all(|step| 1.2 * step.offered > most) {
         return Markup::default();
     }
@@ -147,7 +153,7 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
             .iter()
             .zip(&all)
             .map(|(subject, steps)| (subject.title(), steps.iter().map(point).collect()));
-        let x_labels = linear_labels(most, |it| show(Unit::Rate, it));
+        let x_labels = linear_labels(most, |rate| show(Unit::Rate, rate));
         draw(
             Plot { label: "latency against throughput", x_labels, ..Plot::default() },
             curves.collect(),
@@ -156,7 +162,7 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
     html! {
         section {
             h2 { "Latency against throughput" }
-            @for (heading, plot) in [("p50", plot(|it| it.p50)), ("p99", plot(|it| it.p99))] {
+            @for (heading, plot) in [("p50", plot(|step| step.p50)), ("p99", plot(|step| step.p99))] {
                 @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
             }
         }
@@ -170,12 +176,18 @@ pub fn over_time(subject: &Subject) -> Markup {
     let x = |run: &Run, at: u64| at.saturating_sub(run.begins) as f64 / most;
     let curve = |(index, run): (usize, &Run)| {
         let name = if index < NAMED_SEEDS { format!("seed {}", run.seed) } else { String::new() };
-        (name, run.timeline.iter().map(|it| (x(run, it.at), it.p99, String::new())).collect())
+        (
+            name,
+            run.timeline
+                .iter()
+                .map(|interval| (x(run, interval.at), interval.p99, String::new()))
+                .collect(),
+        )
     };
     let events = subject.runs.iter().flat_map(|run| {
-        run.marks.iter().map(|it| (x(run, it.at), it.what.chars().take(40).collect()))
+        run.marks.iter().map(|mark| (x(run, mark.at), mark.what.chars().take(40).collect()))
     });
-    let x_labels = linear_labels(most, |it| measured(it as u64));
+    let x_labels = linear_labels(most, |nanos| measured(nanos as u64));
     let plot =
         Plot { label: "latency over time", x_labels, events: events.collect(), ..Plot::default() };
     draw(plot, subject.runs.iter().enumerate().map(curve).collect())

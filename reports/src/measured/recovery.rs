@@ -64,8 +64,8 @@ pub fn elections(run: &RunRecord) -> u64 {
         .history
         .operations
         .iter()
-        .filter(|it| it.call.is_linearizable() && it.completed >= begins(run));
-    let terms = measured.filter_map(|it| it.reply()).map(|it| it.header.raft_term);
+        .filter(|request| request.call.is_linearizable() && request.completed >= begins(run));
+    let terms = measured.filter_map(|request| request.reply()).map(|reply| reply.header.raft_term);
     terms.clone().max().zip(terms.min()).map_or(0, |(last, first)| last - first)
 }
 
@@ -81,17 +81,22 @@ fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
     let operations = &run.history.operations;
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
         let writes = operations.iter().filter(|request| request.call.is_write());
-        let writes = writes.filter(|it| succeeded(it) && is_within(it));
-        Latencies::from_iter(writes.map(|it| it.completed.0 - it.invoked.0)).at(9_500).unwrap_or(0)
+        let writes = writes.filter(|write| succeeded(write) && is_within(write));
+        Latencies::from_iter(writes.map(|write| write.completed.0 - write.invoked.0))
+            .at(9_500)
+            .unwrap_or(0)
     };
-    let usual = p95(&|it| it.completed < from).max(p95(&|it| it.invoked >= to));
+    let usual = p95(&|write| write.completed < from).max(p95(&|write| write.invoked >= to));
     let hits_all = fault.members.len() == run.history.members.len();
-    let pending = operations.iter().filter(|it| it.invoked < to && it.completed > from);
-    pending.filter(|it| hits_all || !fault.members.contains(&it.member)).any(|operation| {
-        let waited = operation.completed.min(to).0 - operation.invoked.max(from).0;
-        operation.call.is_linearizable()
-            && (waited > STALLED * usual || operation.completed <= to && !succeeded(operation))
-    })
+    let pending =
+        operations.iter().filter(|request| request.invoked < to && request.completed > from);
+    pending.filter(|request| hits_all || !fault.members.contains(&request.member)).any(
+        |operation| {
+            let waited = operation.completed.min(to).0 - operation.invoked.max(from).0;
+            operation.call.is_linearizable()
+                && (waited > STALLED * usual || operation.completed <= to && !succeeded(operation))
+        },
+    )
 }
 
 /// A counter's growth over all members for each request of a kind, extrapolated from its samples
@@ -103,15 +108,19 @@ pub fn cost(
 ) -> Option<f64> {
     let period = begins(run)..run.history.load.ends.unwrap_or(run.history.ended);
     let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
-    for sample in run.internals.measured.iter().filter(|it| period.contains(&it.at)) {
+    for sample in run.internals.measured.iter().filter(|sample| period.contains(&sample.at)) {
         ends.entry(sample.member).or_insert((sample, sample)).1 = sample;
     }
     let rates = ends.values().filter(|(first, last)| first.at < last.at).map(|(first, last)| {
         counted(last).saturating_sub(counted(first)) as f64 / last.at.since(first.at).as_secs_f64()
     });
-    let all = rates.reduce(|sum, it| sum + it)? * period.end.since(period.start).as_secs_f64();
-    let requests = run.history.operations.iter().filter(|it| succeeded(it) && is_counted(&it.call));
-    let requests = requests.filter(|it| period.contains(&it.completed)).count();
+    let all = rates.reduce(|sum, rate| sum + rate)? * period.end.since(period.start).as_secs_f64();
+    let requests = run
+        .history
+        .operations
+        .iter()
+        .filter(|request| succeeded(request) && is_counted(&request.call));
+    let requests = requests.filter(|request| period.contains(&request.completed)).count();
     (requests > 0 && all > 0.0).then(|| all / requests as f64)
 }
 

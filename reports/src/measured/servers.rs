@@ -74,12 +74,12 @@ type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
 
 /// The metrics compared between servers.
 const COMPARED: [Metric; 6] = [
-    ("calls/s", "calls_per_s", 0, |it| it.calls() / it.took.as_secs_f64()),
-    ("CPU µs/call", "cpu_us", 1, |it| it.cpu.as_secs_f64() * 1e6 / it.calls()),
-    ("median ms", "median_ms", 3, |it| it.latencies.median().unwrap_or(0) as f64 / 1e6),
-    ("p99 ms", "p99_ms", 3, |it| it.latencies.p99().unwrap_or(0) as f64 / 1e6),
-    ("memory MB", "resident_mb", 1, |it| it.resident as f64 / 1e6),
-    ("anonymous MB", "anonymous_mb", 1, |it| it.anonymous as f64 / 1e6),
+    ("calls/s", "calls_per_s", 0, |round| round.calls() / round.took.as_secs_f64()),
+    ("CPU µs/call", "cpu_us", 1, |round| round.cpu.as_secs_f64() * 1e6 / round.calls()),
+    ("median ms", "median_ms", 3, |round| round.latencies.median().unwrap_or(0) as f64 / 1e6),
+    ("p99 ms", "p99_ms", 3, |round| round.latencies.p99().unwrap_or(0) as f64 / 1e6),
+    ("memory MB", "resident_mb", 1, |round| round.resident as f64 / 1e6),
+    ("anonymous MB", "anonymous_mb", 1, |round| round.anonymous as f64 / 1e6),
 ];
 
 /// The indices of those in the summary: throughput, p99 latency and CPU time.
@@ -87,8 +87,10 @@ const SUMMARY: [usize; 3] = [0, 3, 1];
 
 /// Load generator metrics. At 100% CPU, the generator is the bottleneck.
 const GENERATOR: [Metric; 2] = [
-    ("load CPU %", "generator_percent", 0, |it| 100.0 * it.generator_cpu.div_duration_f64(it.took)),
-    ("load MB", "generator_mb", 0, |it| it.generator_resident as f64 / 1e6),
+    ("load CPU %", "generator_percent", 0, |round| {
+        100.0 * round.generator_cpu.div_duration_f64(round.took)
+    }),
+    ("load MB", "generator_mb", 0, |round| round.generator_resident as f64 / 1e6),
 ];
 
 fn metrics() -> impl Iterator<Item = &'static Metric> {
@@ -139,7 +141,7 @@ impl Report {
     /// How a server differs from the first: for each load, in each of `COMPARED`.
     fn differences(&self, server: usize) -> Vec<Difference> {
         let both = |load: &Load| {
-            COMPARED.each_ref().map(|it| [0, server].map(|server| load.samples(server, it)))
+            COMPARED.each_ref().map(|metric| [0, server].map(|server| load.samples(server, metric)))
         };
         let samples = Vec::from_iter(self.loads.iter().flat_map(both));
         statistics::compare(&Vec::from_iter(samples.iter().map(|[a, b]| (&a[..], &b[..]))))

@@ -64,7 +64,7 @@ impl Fault {
         match self.kind {
             FaultKind::Member => vec![format!("write outage after {description}")],
             FaultKind::Zone => ["with", "without"]
-                .map(|it| format!("write outage after {description}, {it} the leader"))
+                .map(|word| format!("write outage after {description}, {word} the leader"))
                 .to_vec(),
             FaultKind::Absence => vec![format!("catch-up of {description}")],
         }
@@ -76,7 +76,7 @@ impl Fault {
             let name = usize::from(self.kind == FaultKind::Zone && !recovery.hits_leader);
             let time =
                 if self.kind == FaultKind::Absence { recovery.returns } else { recovery.outage };
-            (self.names().swap_remove(name), time.map(|it| it as f64))
+            (self.names().swap_remove(name), time.map(|nanos| nanos as f64))
         };
         Recovery::of(run).map(figure).into_iter().collect()
     }
@@ -90,10 +90,13 @@ pub fn fault_free_figures(
     let figures = [
         (ELECTIONS, Some(elections(run) as f64)),
         (OBSERVED, Some(lasts.as_secs_f64())),
-        (COSTS[0], cost(run, |it| it.sent, Call::is_linearizable)),
-        (COSTS[1], cost(run, |it| it.syncs, Call::is_write)),
+        (COSTS[0], cost(run, |sample| sample.sent, Call::is_linearizable)),
+        (COSTS[1], cost(run, |sample| sample.syncs, Call::is_write)),
     ];
-    figures.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1))
+    figures
+        .into_iter()
+        .filter(|(_, value)| value.is_some())
+        .map(|(key, value)| (key.to_owned(), value))
 }
 
 /// The results of a sizing experiment.
@@ -113,8 +116,10 @@ pub struct Report {
 
 fn show_time(time: Duration) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
-    let (unit, name) =
-        units.into_iter().find(|it| time.as_millis().is_multiple_of(it.0)).unwrap_or((1, "ms"));
+    let (unit, name) = units
+        .into_iter()
+        .find(|(millis, _)| time.as_millis().is_multiple_of(*millis))
+        .unwrap_or((1, "ms"));
     format!("{}{name}", time.as_millis() / unit)
 }
 
@@ -138,7 +143,7 @@ impl Setting {
 /// The spurious elections of a setting, and for how long it was observed.
 fn observed(subject: &Subject) -> (u64, Duration) {
     let [elections, seconds] =
-        [ELECTIONS, OBSERVED].map(|it| subject.samples(it).iter().sum::<f64>());
+        [ELECTIONS, OBSERVED].map(|key| subject.samples(key).iter().sum::<f64>());
     (elections as u64, Duration::from_secs(seconds as u64))
 }
 
@@ -159,12 +164,13 @@ impl Report {
 
     /// The settings that serve the load and recover from the first fault, the quickest first.
     pub fn candidates(&self) -> Vec<usize> {
-        let serving =
-            (0..self.settings.len()).filter(|it| self.subjects[*it].shortfall().is_none());
-        let ranked = serving.filter_map(|it| Some((self.outage(it)?.median as u64, it)));
-        let mut ranked = Vec::from_iter(ranked.filter(|it| it.0 != NEVER));
+        let serving = (0..self.settings.len())
+            .filter(|setting| self.subjects[*setting].shortfall().is_none());
+        let ranked =
+            serving.filter_map(|setting| Some((self.outage(setting)?.median as u64, setting)));
+        let mut ranked = Vec::from_iter(ranked.filter(|(outage, _)| *outage != NEVER));
         ranked.sort_unstable();
-        ranked.into_iter().map(|it| it.1).collect()
+        ranked.into_iter().map(|(_, setting)| setting).collect()
     }
 
     /// Whether a setting is shown to have tolerably few elections, or too many; `None` if neither.
@@ -260,13 +266,13 @@ impl Report {
             };
             let all = Vec::from_iter(self.subjects.iter().map(samples));
             plots::percentiles(&Vec::from_iter(
-                self.subjects.iter().map(|it| it.variant.clone()).zip(&all),
+                self.subjects.iter().map(|subject| subject.variant.clone()).zip(&all),
             ))
         };
         let outages = self.faults.iter().flat_map(Fault::names).map(|name| (curves(&name), name));
         let plots = html! {
-            (plots::of_requests(&self.subjects, |it| it.variant.clone()))
-            @for (curves, name) in outages.filter(|it| !it.0.0.is_empty()) {
+            (plots::of_requests(&self.subjects, |subject| subject.variant.clone()))
+            @for (curves, name) in outages.filter(|(plot, _)| !plot.0.is_empty()) {
                 details { summary { (name) } (curves) }
             }
         };

@@ -22,7 +22,8 @@ impl Report<'_> {
     /// The self-contained report. `runs` is the relative path of the report of the night's runs.
     pub fn html(&self, runs: &str) -> String {
         let night = self.tonight();
-        let (red, muted): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(|it| it.is_red);
+        let (red, muted): (Vec<_>, Vec<_>) =
+            self.failures().into_iter().partition(|history| history.is_red);
         let mut figures = self.extent();
         figures.extend(night.tally.servers.iter().map(|server| ("server", server.clone())));
         let colour = colour(self.nights);
@@ -102,7 +103,7 @@ impl Report<'_> {
         let most = largest(values, 0.0);
         let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
         let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
-            let value = value.filter(|it| it.is_finite())?;
+            let value = value.filter(|number| number.is_finite())?;
             let tooltip = format!("night {}: {}", night.number, show(value));
             Some(Point { at: (x(index), (value / most).min(1.0)), tooltip })
         });
@@ -111,14 +112,14 @@ impl Report<'_> {
             x_labels: nights
                 .iter()
                 .enumerate()
-                .map(|(index, it)| (x(index), it.number.to_string()))
+                .map(|(index, night)| (x(index), night.number.to_string()))
                 .collect(),
             y_labels: vec![(0.0, "0".to_owned()), (1.0, show(most))],
             lines: vec![Line { name: String::new(), points: points.collect() }],
             ..Plot::default()
         };
         let tonight = values.last().copied().flatten().map(show).unwrap_or_default();
-        let unanswered = values.iter().flatten().filter(|it| it.is_infinite()).count();
+        let unanswered = values.iter().flatten().filter(|value| value.is_infinite()).count();
         html! { div {
             p.rest { (name) ": " b { (tonight) } " tonight" }
             @if most > 0.0 { (plot.svg()) }

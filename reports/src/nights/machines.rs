@@ -22,7 +22,10 @@ impl Report<'_> {
                 "failure": history.failure,
             })
         });
-        let seen = self.failures().into_iter().map(|it| format!("{}: {}", label(&it), title(&it)));
+        let seen = self
+            .failures()
+            .into_iter()
+            .map(|history| format!("{}: {}", label(&history), title(&history)));
         let text = serde_json::json!({
             "night": self.tonight(),
             "verdict": verdict(self.nights),
@@ -50,7 +53,10 @@ impl Report<'_> {
             cases.push(Case { class: "failures", name: fault.to_owned(), state });
         }
         for (test, runs) in &night.tests {
-            let state = match failures.iter().find(|it| it.is_red && it.failure.test == *test) {
+            let state = match failures
+                .iter()
+                .find(|history| history.is_red && history.failure.test == *test)
+            {
                 Some(red) => Failed { message: title(red), details: red.failure.command.clone() },
                 None if *runs == 0 => Skipped("no run was done".to_owned()),
                 None => Passed,
@@ -74,9 +80,11 @@ impl Report<'_> {
             text += &format!("::{kind} title={title}::{message}\n");
         }
         text.extend(
-            self.tonight().harness_faults().map(|it| format!("::error::{}\n", escaped(it))),
+            self.tonight().harness_faults().map(|fault| format!("::error::{}\n", escaped(fault))),
         );
-        text.extend(self.warnings.iter().map(|it| format!("::warning::{}\n", escaped(it))));
+        text.extend(
+            self.warnings.iter().map(|warning| format!("::warning::{}\n", escaped(warning))),
+        );
         text
     }
 }

@@ -61,7 +61,7 @@ impl<'a> Report<'a> {
 
     /// `Night 3`, or `Night 3, shard 1/4`.
     pub(super) fn name(&self) -> String {
-        let shard = self.shard.as_ref().map(|it| format!(", shard {it}")).unwrap_or_default();
+        let shard = self.shard.as_ref().map(|shard| format!(", shard {shard}")).unwrap_or_default();
         format!("Night {}{shard}", self.tonight().number)
     }
 
@@ -111,7 +111,8 @@ impl<'a> Report<'a> {
         if !history.failure.needs.is_empty() {
             text += &format!(" It needs {}.", history.failure.needs);
         }
-        let reason = tonight.reason(history.name).filter(|it| !it.is_empty() && !history.is_red);
+        let reason =
+            tonight.reason(history.name).filter(|reason| !reason.is_empty() && !history.is_red);
         text + &reason.map(|reason| format!(" Muted: {reason}")).unwrap_or_default()
     }
 
@@ -119,7 +120,7 @@ impl<'a> Report<'a> {
     /// failure is red.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
-        let lines = Vec::from_iter(red.map(|it| it.mute()));
+        let lines = Vec::from_iter(red.map(|history| history.mute()));
         let (failures, these) = match lines.len() {
             0 => return None,
             1 => ("this failure no longer occurs", "it until then, add this line"),
@@ -137,7 +138,8 @@ impl<'a> Report<'a> {
         for now in failure_histories(self.nights) {
             let is_news =
                 before.iter().any(|then| then.name == now.name && then.state != now.state);
-            let baseline = tonight.measured.get(&now.failure.test).map(|it| it.baseline);
+            let baseline =
+                tonight.measured.get(&now.failure.test).map(|measured| measured.baseline);
             let is_accepted = now.name.starts_with(REGRESSION)
                 && earlier.iter().any(|night| {
                     Some(night.number) == baseline && night.failures.contains_key(now.name)
@@ -183,7 +185,8 @@ impl<'a> Report<'a> {
 
 /// A sentence on the tests that have run in one night and not in the other, if there are any.
 fn only_tests(what: &str, night: &Night, other: &Night) -> Option<String> {
-    let tests = night.tests.keys().filter(|it| night.runs_of(it) > 0 && other.runs_of(it) == 0);
+    let tests =
+        night.tests.keys().filter(|test| night.runs_of(test) > 0 && other.runs_of(test) == 0);
     let mut names = Vec::from_iter(tests.map(|test| test_title(test)));
     if names.len() > NAMED_MAX {
         let more = names.split_off(NAMED_MAX).len();

@@ -65,7 +65,8 @@ impl Report<'_> {
     pub fn text(&self, format: Format) -> String {
         let night = self.tonight();
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
-        let (red, muted): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(|it| it.is_red);
+        let (red, muted): (Vec<_>, Vec<_>) =
+            self.failures().into_iter().partition(|history| history.is_red);
         for history in &red {
             let heading = format!("{} failure: {}", label(history), title(history));
             let heading = heading[..1].to_uppercase() + &heading[1..];
@@ -75,9 +76,9 @@ impl Report<'_> {
         if let Some((how, lines)) = self.remedy() {
             text += &format!("\n{}\n{}", format.prose(&how), format.code(&lines));
         }
-        let muted = muted
-            .iter()
-            .map(|it| format!("{}: {} {}", title(it), explanation(it), self.status(it)));
+        let muted = muted.iter().map(|history| {
+            format!("{}: {} {}", title(history), explanation(history), self.status(history))
+        });
         text += &format.list("Muted failures", &Vec::from_iter(muted));
         text += &format.list("What else has changed", &self.other_news());
         text += &format.list("Warnings", &[&self.warnings[..], &night.remarks].concat());
@@ -98,7 +99,9 @@ impl Report<'_> {
         text += &format.list(HEADING, &tested);
         // Whoever gives a patch has asked which of its lines ran.
         let patch = self.code.filter(|lines| lines.changed.is_some()).map(code::summary);
-        text.extend(patch.map(|it| format.code(&Vec::from_iter(it.lines().map(str::to_owned)))));
+        text.extend(
+            patch.map(|summary| format.code(&Vec::from_iter(summary.lines().map(str::to_owned)))),
+        );
         if format == Format::Markdown {
             let lines = self.code.filter(|lines| lines.changed.is_none()).map(code::summary);
             let coverage = [self.coverage()].into_iter().chain(lines).collect();
@@ -123,13 +126,14 @@ impl Report<'_> {
         let [green, red] = if format == Format::Markdown { ['🟩', '🟥'] } else { ['.', 'X'] };
         let colours = &self.colours()[skipped..];
         let marks: String =
-            colours.iter().map(|it| if *it == "green" { green } else { red }).collect();
+            colours.iter().map(|colour| if *colour == "green" { green } else { red }).collect();
         table.row(cells!["verdict", marks, colours[colours.len() - 1]]);
         let failed = sparkline(&self.failure_counts()[skipped..]);
         table.row(cells!["failures", failed, tonight.failures.len() as u64]);
         for test in tonight.measured.keys() {
             table.heading(test_title(test));
-            for series in self.series(test).iter().filter(|it| it.figure.unit == Unit::Time) {
+            for series in self.series(test).iter().filter(|series| series.figure.unit == Unit::Time)
+            {
                 let medians = &series.medians[skipped..];
                 let last = medians[medians.len() - 1].map(|median| show(Unit::Time, median));
                 table.row(cells![

@@ -19,7 +19,8 @@ pub(super) struct Series {
 
 /// A measurement in the form in which benchmarks are compared.
 pub fn subject(measured: &Measured) -> Subject {
-    let runs = measured.runs.iter().map(|it| Run { figures: it.clone(), ..Run::default() });
+    let runs =
+        measured.runs.iter().map(|figures| Run { figures: figures.clone(), ..Run::default() });
     Subject { runs: runs.collect(), ..Subject::default() }
 }
 
@@ -61,11 +62,13 @@ impl<'a> Report<'a> {
     /// The figures of a measured test, except those that are always zero, as errors usually are.
     pub(super) fn series(&self, test: &str) -> Vec<Series> {
         let subjects =
-            Vec::from_iter(self.recent().iter().map(|it| it.measured.get(test).map(subject)));
+            Vec::from_iter(self.recent().iter().map(|night| night.measured.get(test).map(subject)));
         let series = COMPARED.into_iter().map(|figure| {
             let median = |night: &Option<Subject>| night.as_ref()?.median(figure.key);
             Series { figure, medians: subjects.iter().map(median).collect() }
         });
-        series.filter(|it| it.medians.iter().flatten().any(|median| *median > 0.0)).collect()
+        series
+            .filter(|series| series.medians.iter().flatten().any(|median| *median > 0.0))
+            .collect()
     }
 }

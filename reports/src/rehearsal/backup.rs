@@ -72,7 +72,9 @@ impl Content {
             changes: imported.changes.len() as u64,
             leases: imported.leases.len() as u64,
             version: imported.cluster_version.clone(),
-            prefixes: largest.map(|(it, sums)| (it.escape_ascii().to_string(), sums)).collect(),
+            prefixes: largest
+                .map(|(prefix, sums)| (prefix.escape_ascii().to_string(), sums))
+                .collect(),
         }
     }
 

@@ -49,7 +49,7 @@ impl MemberSettings {
     fn overview(&self) -> String {
         let part = |(flag, heading): &(&str, &str)| {
             let KnownSetting { value, origin, .. } =
-                self.settings.iter().find(|it| it.flag == *flag)?;
+                self.settings.iter().find(|setting| setting.flag == *flag)?;
             let mark = if self.source.starts_with(origin) {
                 String::new()
             } else {

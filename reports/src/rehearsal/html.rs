@@ -104,7 +104,7 @@ impl Report {
         let list = |lines: &[String]| html! { ol { @for line in lines { li { (prose(line)) } } } };
         let notes = self.rows.iter().filter_map(|row| Some((row.name, row.note.as_ref()?)));
         html! {
-            @if let Some(rollout) = self.rollout.as_ref().filter(|it| !it.steps.is_empty()) {
+            @if let Some(rollout) = self.rollout.as_ref().filter(|rollout| !rollout.steps.is_empty()) {
                 section { h2 { "How to make the change" } (list(&rollout.steps)) }
             }
             @if !self.decisions.is_empty() { section {

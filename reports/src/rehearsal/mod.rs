@@ -157,7 +157,9 @@ impl Patch {
             return all;
         }
         let others = if self.is_partial { " Change the other members' files alike." } else { "" };
-        all.extend(self.command.iter().map(|it| format!("Apply the patch with `{it}`.{others}")));
+        all.extend(
+            self.command.iter().map(|command| format!("Apply the patch with `{command}`.{others}")),
+        );
         all.extend(steps.iter().cloned());
         all
     }
@@ -322,7 +324,7 @@ impl Report {
     /// The overall result in one or two sentences. Every format of the report begins with it.
     pub fn answer(&self) -> String {
         let worst = self.worst();
-        let losses = self.decisions.iter().filter(|it| it.loses_data).count();
+        let losses = self.decisions.iter().filter(|decision| decision.loses_data).count();
         let risk = if losses > 0 { " The cluster can lose acknowledged writes." } else { "" };
         match &self.rollout {
             Some(rollout) => format!("The change {}", rollout.verdict),

@@ -39,18 +39,21 @@ impl Report {
                 previous = kind;
             }
         }
-        lines.extend(self.caution().map(|it| (Rank::Reason, it.to_owned())));
-        for (index, sentence) in self.patch.iter().flat_map(|it| it.sentences()).enumerate() {
+        lines.extend(self.caution().map(|caution| (Rank::Reason, caution.to_owned())));
+        for (index, sentence) in self.patch.iter().flat_map(|patch| patch.sentences()).enumerate() {
             lines
                 .push((Rank::Answer, if index > 0 { format!("  - {sentence}") } else { sentence }));
         }
-        let unseen = self.unseen.iter().map(|it| format!("not seen: {} {}", it.what, it.check));
+        let unseen =
+            self.unseen.iter().map(|risk| format!("not seen: {} {}", risk.what, risk.check));
         lines.extend(unseen.map(|line| (Rank::Unseen, line)));
         let defects = self.tally.defects.iter().map(ToString::to_string);
         let remarks = self.tally.remarks.iter().map(|remark| format!("remark: {remark}"));
         lines.extend(defects.chain(remarks).map(|line| (Rank::Unseen, line)));
-        let notes =
-            self.rows.iter().filter_map(|it| Some(format!("{}: {}", it.name, it.note.as_ref()?)));
+        let notes = self
+            .rows
+            .iter()
+            .filter_map(|row| Some(format!("{}: {}", row.name, row.note.as_ref()?)));
         lines.extend(notes.chain(self.notes.clone()).map(|note| (Rank::Detail, note)));
         lines.extend(self.step_lines());
         fitted(lines).join("\n") + "\n"
@@ -58,7 +61,7 @@ impl Report {
 
     fn step_lines(&self) -> Vec<(Rank, String)> {
         let mut lines = Vec::new();
-        for outcome in Outcome::ALL.into_iter().filter(|it| *it > Outcome::Passed) {
+        for outcome in Outcome::ALL.into_iter().filter(|outcome| *outcome > Outcome::Passed) {
             let rows = Vec::from_iter(self.rows.iter().filter(|row| row.outcome == outcome));
             if rows.is_empty() {
                 continue;
@@ -66,20 +69,21 @@ impl Report {
             let names = Vec::from_iter(rows.iter().map(|row| row.name)).join(", ");
             lines.push((Rank::Reason, format!("{:<9} {names}", outcome.words().0)));
             let shown =
-                rows.iter().find(|it| it.outcome == Outcome::Failed && !it.is_found_by_reading);
+                rows.iter().find(|row| row.outcome == Outcome::Failed && !row.is_found_by_reading);
             let run = shown.and_then(|row| row.run.as_ref());
             lines.extend(run.map(|run| (Rank::Detail, format!("    {}", run.command))));
         }
         let limited =
-            self.rows.iter().filter(|it| it.limit.is_some() && it.outcome <= Outcome::Warning);
+            self.rows.iter().filter(|row| row.limit.is_some() && row.outcome <= Outcome::Warning);
         let outages = limited.filter_map(|row| Some((row.outage?, row.name)));
         let longest = outages.max_by_key(|(outage, _)| outage.lasts);
         let longest =
             longest.map(|(outage, name)| format!("; longest outage {} in {name}", outage.words()));
-        let servers = String::from_iter(self.facts.iter().map(|(_, it)| format!("; {it}")));
+        let servers = String::from_iter(self.facts.iter().map(|(_, fact)| format!("; {fact}")));
         let verdict = format!("{}{}{servers}", self.verdict(), longest.unwrap_or_default());
-        lines
-            .extend([verdict].into_iter().chain(self.verdict_after()).map(|it| (Rank::Answer, it)));
+        lines.extend(
+            [verdict].into_iter().chain(self.verdict_after()).map(|line| (Rank::Answer, line)),
+        );
         lines
     }
 }

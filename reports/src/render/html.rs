@@ -51,7 +51,9 @@ pub fn embedded(id: &str, data: &impl Serialize) -> Markup {
 /// The text that `maud` escaped as `escaped`.
 pub fn unescape(escaped: &str) -> String {
     let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")];
-    entities.iter().fold(escaped.to_owned(), |text, (entity, it)| text.replace(entity, it))
+    entities
+        .iter()
+        .fold(escaped.to_owned(), |text, (entity, character)| text.replace(entity, character))
 }
 
 /// Replaces control characters, noncharacters, and characters that reorder or hide the text around

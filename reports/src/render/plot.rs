@@ -99,7 +99,7 @@ impl Line {
         let points: Vec<String> = self.points.iter().map(point).collect();
         html! {
             polyline class=(colour(number)) points=(points.join(" ")) {}
-            @for Point { at, tooltip } in self.points.iter().filter(|it| !it.tooltip.is_empty()) {
+            @for Point { at, tooltip } in self.points.iter().filter(|point| !point.tooltip.is_empty()) {
                 circle class=(colour(number)) cx=(short(x(at.0))) cy=(short(y(at.1))) r="3.5" {
                     title { (tooltip) }
                 }
@@ -182,7 +182,7 @@ impl Scale {
             ..4.0 => &[10, 20, 50],
             _ => &[10],
         };
-        decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10))
+        decades.flat_map(move |decade| steps.iter().map(move |step| step * decade / 10))
     }
 }
 

@@ -149,7 +149,7 @@ impl Table {
     /// A table of GitHub Flavored Markdown.
     pub fn markdown(&self) -> String {
         let line = |cells: &[Cell]| {
-            let cells: Vec<String> = cells.iter().map(|it| markdown_text(&it.text)).collect();
+            let cells: Vec<String> = cells.iter().map(|cell| markdown_text(&cell.text)).collect();
             format!("| {} |\n", cells.join(" | "))
         };
         let rule =

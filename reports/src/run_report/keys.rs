@@ -172,7 +172,7 @@ fn logged(rows: &mut Rows, run: &RunRecord, entries: &BTreeMap<(u64, i64), Entry
         let Some(operation) = operation(run, entry.op) else { continue };
         let (key, value) = match &operation.call {
             Call::Put(put) if !put.ignore_value => (put.key.clone(), Some(put.value.clone())),
-            Call::DeleteRange(it) if it.range_end.is_empty() => (it.key.clone(), None),
+            Call::DeleteRange(delete) if delete.range_end.is_empty() => (delete.key.clone(), None),
             _ => continue,
         };
         rows.entry(key).or_default().entry((*cluster, *revision, value)).or_default();

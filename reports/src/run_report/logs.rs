@@ -33,7 +33,8 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
     if logs.is_empty() {
         return html! {};
     }
-    let focus = run.primary().or(run.expected.first()).map_or(run.history.ended, |it| it.at);
+    let focus =
+        run.primary().or(run.expected.first()).map_or(run.history.ended, |finding| finding.at);
     let of_member = |(member, log)| rows(member, log, names, focus, BYTES_MAX / logs.len());
     let mut rows: Vec<Row> = logs.indexed().flat_map(of_member).collect();
     rows.sort_by_key(|row| row.0);
@@ -127,7 +128,8 @@ fn rows(
 
 fn row(member: MemberIndex, line: &LogEvent, names: &Names) -> Row {
     // The error is what a reader looks for, and a narrow list shows only the first fields.
-    let (error, others): (Vec<_>, Vec<_>) = line.fields.iter().partition(|it| it.0 == "error");
+    let (error, others): (Vec<_>, Vec<_>) =
+        line.fields.iter().partition(|(name, _)| name == "error");
     let mut fields = String::new();
     for (name, value) in error.into_iter().chain(others) {
         let is_word = !value.is_empty() && !value.contains(' ');

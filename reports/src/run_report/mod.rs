@@ -51,7 +51,8 @@ const STYLE: &str = concat!(
 pub fn html(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
     let story = Story::of(run);
     let findings = run.findings.iter().chain(&run.expected);
-    let cited_ids: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
+    let cited_ids: BTreeSet<OpId> =
+        findings.flat_map(|finding| finding.operations.clone()).collect();
     let keys = keys::keys(run, &cited_ids);
     let view = view::View::of(run, &story, &keys, &cited_ids);
     let body = html! {

@@ -40,8 +40,9 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
     }
     for watched in &history.watched {
         let watch = history.operations.get(watched.op.0 as usize);
-        let source = watch.map(|it| (it.member, generation(history, it.member, watched.at)));
-        let cluster = source.and_then(|it| clusters.get(&it)).copied().unwrap_or(0);
+        let source = watch
+            .map(|operation| (operation.member, generation(history, operation.member, watched.at)));
+        let cluster = source.and_then(|origin| clusters.get(&origin)).copied().unwrap_or(0);
         for event in &watched.message.events {
             let value = (!event.is_delete).then_some(&event.kv.value);
             all.push(Seen { value, ..seen(cluster, watched.op, &event.kv) });
@@ -54,7 +55,8 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
 /// The cluster that a member belongs to at a time: 0 for the first, `n` for the `n`th restored one.
 fn generation(history: &History, member: MemberIndex, at: Time) -> usize {
     let has_entered = |&(who, since): &(MemberIndex, Time)| who == member && since <= at;
-    let last = history.restored.iter().rposition(|it| it.entered.iter().any(has_entered));
+    let last =
+        history.restored.iter().rposition(|restored| restored.entered.iter().any(has_entered));
     last.map_or(0, |index| index + 1)
 }
 
@@ -106,11 +108,11 @@ pub fn puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
 pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
     let mut keys = Vec::new();
     match &operation.call {
-        Call::Range(it) if it.range_end.is_empty() => keys.push(&it.key),
-        Call::Put(it) => keys.push(&it.key),
-        Call::DeleteRange(it) if it.range_end.is_empty() => keys.push(&it.key),
-        Call::Watch(it) if it.range_end.is_empty() => keys.push(&it.key),
-        Call::Txn(it) => named(it, &mut keys),
+        Call::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
+        Call::Put(put) => keys.push(&put.key),
+        Call::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
+        Call::Watch(watch) if watch.range_end.is_empty() => keys.push(&watch.key),
+        Call::Txn(txn) => named(txn, &mut keys),
         _ => {}
     }
     keys.extend(kvs(operation).into_iter().map(|kv| &kv.key));
@@ -121,13 +123,13 @@ pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
 }
 
 fn named<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
-    keys.extend(txn.compare.iter().map(|it| &it.key));
+    keys.extend(txn.compare.iter().map(|compare| &compare.key));
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
-            TxnOp::Range(it) if it.range_end.is_empty() => keys.push(&it.key),
-            TxnOp::Put(it) => keys.push(&it.key),
-            TxnOp::DeleteRange(it) if it.range_end.is_empty() => keys.push(&it.key),
-            TxnOp::Txn(it) => named(it, keys),
+            TxnOp::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
+            TxnOp::Put(put) => keys.push(&put.key),
+            TxnOp::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
+            TxnOp::Txn(txn) => named(txn, keys),
             _ => {}
         }
     }

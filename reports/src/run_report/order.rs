@@ -143,7 +143,7 @@ impl Figure {
                 Event::Point(_) => bar.point = Some(x),
                 Event::Return => {
                     let texts = [describe(operation(run, op)), run.label(op)];
-                    let chars = texts.iter().map(|it| it.chars().count()).max().unwrap_or(0);
+                    let chars = texts.iter().map(|text| text.chars().count()).max().unwrap_or(0);
                     x = x.max(bar.left + (chars + 2) * CHARACTER);
                     bar.right = x;
                 }
@@ -225,13 +225,17 @@ fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
             && operation.invoked <= blocked.completed
             && operation.completed >= blocked.invoked
     });
-    concurrent.map(|it| it.id).filter(|op| !placed.contains(op)).take(PENDING_MAX).collect()
+    concurrent
+        .map(|operation| operation.id)
+        .filter(|op| !placed.contains(op))
+        .take(PENDING_MAX)
+        .collect()
 }
 
 /// Gives each client a row, and more if its operations overlap. Returns the client of each row.
 fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId> {
     let mut sorted: Vec<_> =
-        bars.iter_mut().map(|(op, it)| (operation(run, *op).client, it)).collect();
+        bars.iter_mut().map(|(op, bar)| (operation(run, *op).client, bar)).collect();
     sorted.sort_by_key(|(client, bar)| (*client, bar.left));
     let mut rows: Vec<(ClientId, usize)> = Vec::new();
     for (client, bar) in sorted {

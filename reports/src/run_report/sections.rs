@@ -45,7 +45,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     if !servers.is_empty() {
         measurements.insert(2, ("servers", servers.join(", ")));
     }
-    if let Some(cpu) = run.environment.as_ref().and_then(|it| it.cpu.clone()) {
+    if let Some(cpu) = run.environment.as_ref().and_then(|environment| environment.cpu.clone()) {
         measurements.push(("cpu features", cpu));
     }
     if run.cpu_ns > 0 {
@@ -328,7 +328,7 @@ pub fn checks(run: &RunRecord) -> Markup {
                 }
             }
         }
-        (obligations::section(rules.iter().map(|(rule, it)| (rule.as_str(), *it))))
+        (obligations::section(rules.iter().map(|(rule, counts)| (rule.as_str(), *counts))))
         @if !waivers.is_empty() {
             details {
                 summary { "The event behind each waiver (" (waivers.len()) ")" }

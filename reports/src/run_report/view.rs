@@ -150,8 +150,9 @@ impl<'a> View<'a> {
         let expected = run.expected.iter().map(|finding| (finding, true));
         let findings = run.findings.iter().map(|finding| (finding, false)).chain(expected);
         let tenures = history.apps.iter().flat_map(|app| app.tenures(history.ended));
-        let versions =
-            versions(run).into_iter().map(|(_, it)| (it.started.0, it.member, it.version()));
+        let versions = versions(run)
+            .into_iter()
+            .map(|(_, process)| (process.started.0, process.member, process.version()));
         let of_apps = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
@@ -159,22 +160,32 @@ impl<'a> View<'a> {
             members: history.members.iter().map(|name| name.0.as_str()).collect(),
             has_roles: !run.raft_states().is_empty(),
             is_timed: run.clock() == Clock::Nanoseconds,
-            has_keys: !history.operations.iter().any(|it| matches!(it.call, Call::Foreign { .. })),
+            has_keys: !history
+                .operations
+                .iter()
+                .any(|operation| matches!(operation.call, Call::Foreign { .. })),
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),
             order: run.source.as_ref().and_then(|source| source.order.as_ref()),
             timelines: segments.filter(|_| run.has_cluster()).collect(),
             services: story
                 .services
                 .iter()
-                .map(|it| it.iter().map(|it| (it.from, it.to, u8::from(it.is_served))).collect())
+                .map(|intervals| {
+                    intervals
+                        .iter()
+                        .map(|service| (service.from, service.to, u8::from(service.is_served)))
+                        .collect()
+                })
                 .collect(),
             disks: disks(run),
             versions: versions.collect(),
             tenures: tenures
-                .map(|it| (it.from.0, it.until.0, it.app.host, &*it.holding.name))
+                .map(|tenure| {
+                    (tenure.from.0, tenure.until.0, tenure.app.host, &*tenure.holding.name)
+                })
                 .collect(),
             client_names: of_apps.map(|client| (client.0, history.client_name(*client))).collect(),
-            bands: story.bands.iter().map(|it| BandView::of(it, &story.names)).collect(),
+            bands: story.bands.iter().map(|band| BandView::of(band, &story.names)).collect(),
             nemesis_events: history
                 .nemesis_events
                 .iter()
@@ -190,7 +201,9 @@ impl<'a> View<'a> {
             ops: operations(run, &lanes, &story.names, cited_ids, &of),
             watched: watched.collect(),
             keys: key_views(keys),
-            findings: findings.map(|(it, is_expected)| finding(run, it, is_expected)).collect(),
+            findings: findings
+                .map(|(found, is_expected)| finding(run, found, is_expected))
+                .collect(),
         }
     }
 }

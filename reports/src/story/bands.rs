@@ -37,7 +37,7 @@ pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
     let mut all = Bands { run, bands: Vec::new(), open: BTreeMap::new() };
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
         let before = all.bands.len();
-        event.fault_events.iter().for_each(|it| all.follow(position, it));
+        event.fault_events.iter().for_each(|fault_event| all.follow(position, fault_event));
         all.add_downtime(position, timelines);
         let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
         if all.bands.len() == before && !members.is_empty() {
@@ -124,8 +124,8 @@ impl Bands<'_> {
     fn narrow(&mut self, position: usize, rest: &Fault) {
         let events = &self.run.history.nemesis_events[position..];
         // `heal` ends a fault one member at a time. Only the last change of an instant is drawn.
-        let now = events.iter().take_while(|it| it.at == events[0].at);
-        let changes = now.flat_map(|it| &it.fault_events).filter_map(|it| match it {
+        let now = events.iter().take_while(|event| event.at == events[0].at);
+        let changes = now.flat_map(|event| &event.fault_events).filter_map(|change| match change {
             FaultEvent::Narrows(fault) if fault.id == rest.id => Some(Some(fault)),
             FaultEvent::Ends { fault, .. } if *fault == rest.id => Some(None),
             _ => None,
@@ -151,7 +151,7 @@ impl Bands<'_> {
             return;
         }
         let mut unasked = members.clone();
-        for band in self.bands.iter_mut().filter(|it| it.kind == "stop" && it.to.is_none()) {
+        for band in self.bands.iter_mut().filter(|band| band.kind == "stop" && band.to.is_none()) {
             if members.contains(&band.members[0]) {
                 band.end(event);
                 unasked.retain(|member| *member != band.members[0]);
@@ -183,7 +183,9 @@ impl Band {
 fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
     use FaultEvent::{Elsewhere, Forced, PowerLost, ToolKilled};
     match fault_event {
-        Elsewhere(it) | Forced(it) | PowerLost(it) | ToolKilled(it) => Some(*it),
+        Elsewhere(member) | Forced(member) | PowerLost(member) | ToolKilled(member) => {
+            Some(*member)
+        }
         _ => None,
     }
 }
@@ -196,5 +198,11 @@ fn targets(run: &RunRecord, fault: &Fault) -> String {
             true => (from < to).then(|| format!("{} | {}", name(from), name(to))),
             false => Some(format!("{} -> {}", name(from), name(to))),
         });
-    fault.members.iter().map(|it| name(Some(*it))).chain(links).collect::<Vec<_>>().join(", ")
+    fault
+        .members
+        .iter()
+        .map(|member| name(Some(*member)))
+        .chain(links)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

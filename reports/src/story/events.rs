@@ -174,11 +174,11 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
 /// with that predecessor. Empty if the whole run has one version.
 pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)> {
     let all = &run.history.processes;
-    if all.iter().all(|it| it.version() == all[0].version()) {
+    if all.iter().all(|process| process.version() == all[0].version()) {
         return Vec::new();
     }
     let mut latest = BTreeMap::new();
-    let pairs = all.iter().map(|it| (latest.insert(it.member, it), it));
+    let pairs = all.iter().map(|process| (latest.insert(process.member, process), process));
     pairs.filter(|(old, new)| old.is_none_or(|old| old.version() != new.version())).collect()
 }
 
@@ -203,14 +203,17 @@ pub fn elections(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Event> {
             }
             let cluster = |host| {
                 let mut states = run.raft_states().iter();
-                states.rfind(|it| it.member == host && it.at.0 <= segment.from).map(|it| it.cluster)
+                states
+                    .rfind(|state| state.member == host && state.at.0 <= segment.from)
+                    .map(|state| state.cluster)
             };
             let is_stale_leader = |other: &MemberIndex| {
                 let then = timelines.at(*other, segment.from);
                 *other != member
                     && cluster(*other) == cluster(member)
-                    && then
-                        .is_some_and(|it| it.state == MemberState::Leader && it.term < segment.term)
+                    && then.is_some_and(|previous| {
+                        previous.state == MemberState::Leader && previous.term < segment.term
+                    })
             };
             let stale_leaders: Vec<MemberIndex> =
                 timelines.0.indices().filter(is_stale_leader).collect();
@@ -321,14 +324,16 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
     );
     // A shrunk run lists all its compactions.
     let cited = cited(run, &finding.operations);
-    let times =
-        cited.map(|it| it.completed.min(finding.at)).chain([finding.at]).filter(|_| !run.is_shrunk);
+    let times = cited
+        .map(|operation| operation.completed.min(finding.at))
+        .chain([finding.at])
+        .filter(|_| !run.is_shrunk);
     let compactions = times.filter_map(|until| {
         let mut earlier = history
             .operations
             .iter()
             .rev()
-            .filter(|it| it.invoked <= until && it.reply().is_some());
+            .filter(|operation| operation.invoked <= until && operation.reply().is_some());
         earlier.find_map(|operation| match operation.call {
             Call::Compact { revision, .. } => Some((operation.invoked, operation.member, revision)),
             _ => None,

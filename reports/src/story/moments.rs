@@ -29,8 +29,9 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     }
     let nemesis_events = run.history.nemesis_events.iter();
     moments.extend(
-        nemesis_events
-            .map(|it| (it.at.0, names.replace_ids(&words::nemesis_event(it)).into_owned())),
+        nemesis_events.map(|event| {
+            (event.at.0, names.replace_ids(&words::nemesis_event(event)).into_owned())
+        }),
     );
     for (index, timeline) in MemberTimelines::of(run).0.indexed() {
         let name = member_name(run, index);

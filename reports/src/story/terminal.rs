@@ -103,8 +103,10 @@ fn when(run: &RunRecord, finding: &Finding) -> String {
 
 fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
     if detail == Detail::Verbose {
-        let exempted = run.obligations().into_iter().filter(|(_, it)| !it.exempted.is_empty());
-        let exempted: Vec<String> = exempted.map(|(rule, it)| format!("{rule}: {it}")).collect();
+        let exempted =
+            run.obligations().into_iter().filter(|(_, counts)| !counts.exempted.is_empty());
+        let exempted: Vec<String> =
+            exempted.map(|(rule, counts)| format!("{rule}: {counts}")).collect();
         let all = [
             ("checked", &run.checked),
             ("obligations", &exempted),

@@ -101,7 +101,7 @@ impl MemberTimelines {
 
 /// Member indices by member ID.
 fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
-    let known = run.internals.identities.indexed().map(|(member, it)| (*it, member));
+    let known = run.internals.identities.indexed().map(|(member, identity)| (*identity, member));
     let seen = run.raft_states().iter().map(|state| (state.identity, state.member));
     known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
 }

@@ -35,7 +35,7 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
     for (file, changed) in code.changed.as_ref()? {
         let has_run = |line: &u32| lines.get(&(file.as_str(), *line)) == Some(&true);
         all.extend(changed.iter().map(has_run));
-        let never = Vec::from_iter(changed.iter().filter(|it| !has_run(it)));
+        let never = Vec::from_iter(changed.iter().filter(|line| !has_run(line)));
         let spans = never.chunk_by(|one, next| **one + 1 == **next).map(|span| match span {
             [first, .., last] => format!("{first}-{last}"),
             _ => span[0].to_string(),
@@ -50,7 +50,7 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
 pub fn summary(code: &CodeCoverage) -> String {
     let lines = code.lines();
     let core = share(&lines, is_core);
-    let raft = share(&lines, |it| it.contains("/raft/"));
+    let raft = share(&lines, |file| file.contains("/raft/"));
     let mut text = format!(
         "line coverage: {} of etcdserver, storage and lease ({} of {}), {} of raft; see {PROFILE}\n",
         percent(core),
@@ -64,7 +64,7 @@ pub fn summary(code: &CodeCoverage) -> String {
         }
         Some((Share { executed, lines }, missed)) => {
             let _ = writeln!(text, "changed and guarded lines that ran: {executed} of {lines}");
-            missed.iter().for_each(|it| _ = writeln!(text, "  never ran: {it}"));
+            missed.iter().for_each(|gap| _ = writeln!(text, "  never ran: {gap}"));
         }
         None => {}
     }
@@ -102,12 +102,20 @@ pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
         let mut table =
             Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
-        let own = code.functions.iter().filter(|it| it.1.package == package).map(|(name, it)| {
-            let all: Share = it.lines.values().flat_map(BTreeMap::values).copied().collect();
-            (name.trim_start_matches(package), it.runs, all.lines, all.lines - all.executed)
-        });
+        let own = code.functions.iter().filter(|(_, function)| function.package == package).map(
+            |(name, function)| {
+                let all: Share =
+                    function.lines.values().flat_map(BTreeMap::values).copied().collect();
+                (
+                    name.trim_start_matches(package),
+                    function.runs,
+                    all.lines,
+                    all.lines - all.executed,
+                )
+            },
+        );
         let mut own = Vec::from_iter(own);
-        own.sort_by_key(|it| std::cmp::Reverse(it.3));
+        own.sort_by_key(|(.., missed)| std::cmp::Reverse(*missed));
         for (name, runs, lines, missed) in own {
             let cells = cells![name.trim_start_matches('.'), runs, lines, missed];
             table.row_with_class((runs == 0).then_some("never"), cells);

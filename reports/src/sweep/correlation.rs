@@ -62,7 +62,8 @@ impl Traits {
     pub fn add(&mut self, run: &SeedResult) {
         let summary = &run.summary;
         let failure = summary.has_failed().then(|| summary.failure().to_owned());
-        let sample = failure.map_or(&mut self.passed, |it| self.failed.entry(it).or_default());
+        let sample =
+            failure.map_or(&mut self.passed, |signature| self.failed.entry(signature).or_default());
         sample.runs += 1;
         let names = run.features.iter().chain(&run.goals).chain(&run.requests);
         for name in BTreeSet::from_iter(names) {
@@ -75,7 +76,8 @@ impl Traits {
 pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
     let healthy = passed.runs;
     let passed = &passed.traits;
-    let names: BTreeSet<&String> = failed.values().flat_map(|it| it.traits.keys()).collect();
+    let names: BTreeSet<&String> =
+        failed.values().flat_map(|sample| sample.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
     let least = (SWEEPS_PER_FALSE_POSITIVE * names.len() as f64).ln();
     let all = failed.iter().map(|(signature, &Sample { runs: count, ref traits })| {
@@ -131,9 +133,14 @@ pub fn section(runs: &Traits) -> Markup {
     let mut table = Table::new(["failure", "feature"]).numbers(["failing runs", "passing runs"]);
     let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
     for Correlation { signature, failed, passed, common } in shared(runs) {
-        for (number, it) in common.iter().enumerate() {
+        for (number, feature) in common.iter().enumerate() {
             let failure = Cell::from(if number == 0 { signature } else { "" }).class("name");
-            table.row(cells![failure, it.name, share(it.failed, failed), share(it.passed, passed)]);
+            table.row(cells![
+                failure,
+                feature.name,
+                share(feature.failed, failed),
+                share(feature.passed, passed)
+            ]);
         }
     }
     table.section(

@@ -191,7 +191,11 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
         let quiet = runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
         let reasons: BTreeSet<&str> = quiet.map(|run| run.explanation.as_str()).collect();
-        reasons.into_iter().filter(|it| !it.is_empty()).take(3).for_each(|it| table.note(it));
+        reasons
+            .into_iter()
+            .filter(|reason| !reason.is_empty())
+            .take(3)
+            .for_each(|reason| table.note(reason));
     }
     html! {
         section.scenarios {

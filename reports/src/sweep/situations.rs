@@ -38,7 +38,7 @@ pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
 
 /// Whether some fault has reached an application, and not only the cluster.
 fn has_reached_an_app(met: &[Situation]) -> bool {
-    met.iter().any(|it| *it != Situation::AnyFault)
+    met.iter().any(|situation| *situation != Situation::AnyFault)
 }
 
 /// The situations that were met, and sentences about the rest.
@@ -66,7 +66,7 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
         BTreeSet::from_iter(
             runs.iter()
                 .filter(|run| {
-                    run.situations.as_ref().is_some_and(|it| it.is_empty() != is_hit)
+                    run.situations.as_ref().is_some_and(|met| met.is_empty() != is_hit)
                         && (is_hit || run.verdict.is_green())
                 })
                 .map(|run| &run.scenario),
@@ -96,7 +96,7 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
 pub fn text(runs: &[RunSummary]) -> String {
     let (table, notes) = table(runs);
     let table = (!table.is_empty()).then(|| format!("\n{}", table.text()));
-    table.into_iter().chain(notes.iter().map(|it| format!("{it}\n"))).collect()
+    table.into_iter().chain(notes.iter().map(|note| format!("{note}\n"))).collect()
 }
 
 pub(super) fn section(runs: &[RunSummary]) -> Markup {

@@ -84,12 +84,12 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 /// Lines on what was not drawn, was changed in the server, or was not measured.
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = coverage.caveats.clone();
-    lines.extend(coverage.left_out.iter().map(|it| format!("not drawn: {it}")));
+    lines.extend(coverage.left_out.iter().map(|feature| format!("not drawn: {feature}")));
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
     }
-    if let Some(code) = results.code.as_ref().filter(|it| it.runs < results.runs.len() as u64) {
+    if let Some(code) = results.code.as_ref().filter(|code| code.runs < results.runs.len() as u64) {
         let some = code.runs;
         let all = results.runs.len();
         lines.push(format!("the line coverage is that of only {some} of the {all} runs"));
@@ -101,7 +101,10 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
     /// Fewer seeds say little about a profile.
     const SEEDS_MIN: u64 = 5;
-    let weak = results.subjects.iter().filter(|(_, it)| it.1 >= SEEDS_MIN && it.0 * 2 < it.1);
+    let weak = results
+        .subjects
+        .iter()
+        .filter(|(_, (reached, seeds))| *seeds >= SEEDS_MIN && reached * 2 < *seeds);
     let lines = weak.map(|(profile, (reached, seeds))| {
         let how = format!("in only {reached} of {seeds} seeds");
         (profile.as_str(), format!("the profile {profile} reached its subject {how}"))
@@ -111,7 +114,7 @@ pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
 
 /// The caveats and the line coverage, for the terminal.
 pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
-    let caveats = caveats(results, coverage).into_iter().map(|it| it + "\n");
+    let caveats = caveats(results, coverage).into_iter().map(|line| line + "\n");
     caveats.chain(results.code.as_ref().map(code::summary)).collect()
 }
 

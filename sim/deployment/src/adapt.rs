@@ -26,22 +26,28 @@ type Rule = (&'static str, fn(&str) -> Option<String>, &'static str);
 const RULES: &[Rule] = &[
     (
         "log-outputs",
-        |it| (!["default", "stderr", "stdout"].contains(&it)).then(|| "stderr".into()),
+        |value| (!["default", "stderr", "stdout"].contains(&value)).then(|| "stderr".into()),
         FOR_LOGS,
     ),
-    ("enable-log-rotation", |it| (it != "false").then(String::new), FOR_LOGS),
-    ("log-format", |it| (it == "console").then(|| "json".into()), FOR_LOGS),
+    ("enable-log-rotation", |value| (value != "false").then(String::new), FOR_LOGS),
+    ("log-format", |value| (value == "console").then(|| "json".into()), FOR_LOGS),
     (
         "log-level",
-        |it| ["debug", "warn", "error", "panic", "fatal"].contains(&it).then(|| "info".into()),
+        |value| {
+            ["debug", "warn", "error", "panic", "fatal"].contains(&value).then(|| "info".into())
+        },
         FOR_LOGS,
     ),
-    ("auth-token", |it| it.starts_with("jwt").then(|| "simple".into()), "its keys are not read"),
+    (
+        "auth-token",
+        |value| value.starts_with("jwt").then(|| "simple".into()),
+        "its keys are not read",
+    ),
     ("client-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
     ("peer-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
     (
         "cipher-suites",
-        |it| (!it.contains("ECDSA")).then(|| format!("{it},{SUITE}")),
+        |value| (!value.contains("ECDSA")).then(|| format!("{value},{SUITE}")),
         "stand-in certificates have no RSA keys",
     ),
 ];
@@ -51,17 +57,19 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     for member in members.iter_mut() {
         let is_discovery =
             |flag: &str| ["discovery", "discovery-srv", "discovery-token"].contains(&flag);
-        if let Some(it) =
-            member.written().iter().find(|it| is_discovery(&it.flag()) && !it.value.is_empty())
+        if let Some(setting) = member
+            .written()
+            .iter()
+            .find(|setting| is_discovery(&setting.flag()) && !setting.value.is_empty())
         {
-            return it
+            return setting
                 .place
                 .refuse("detsim has no discovery service: list the members in initial-cluster");
         }
         use_host_paths(member);
         use_published_ports(member, changes);
         for (flag, rule, why) in RULES {
-            if let Some(value) = member.get(flag).and_then(|it| rule(&it)) {
+            if let Some(value) = member.get(flag).and_then(|value| rule(&value)) {
                 let what = change(member, flag, &value, why);
                 if *why == FOR_LOGS {
                     changes.push(what.to_string());
@@ -105,15 +113,19 @@ pub fn use_host_paths(member: &mut Member) {
 
 /// Nor does it forward ports, so a member listens on the port under which it is advertised.
 fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
-    for (outer, inner) in
-        member.container.iter().flat_map(|it| it.published.clone()).collect::<Vec<_>>()
+    for (outer, inner) in member
+        .container
+        .iter()
+        .flat_map(|container| container.published.clone())
+        .collect::<Vec<_>>()
     {
         for (advertised, flag) in [
             ("initial-advertise-peer-urls", "listen-peer-urls"),
             ("advertise-client-urls", "listen-client-urls"),
         ] {
-            let with_port =
-                |flag, port: &str| member.list(flag).into_iter().find(|it| url::port(it) == port);
+            let with_port = |flag, port: &str| {
+                member.list(flag).into_iter().find(|address| url::port(address) == port)
+            };
             if with_port(advertised, &outer).is_some()
                 && with_port(flag, &outer).is_none()
                 && let Some(own) = with_port(flag, &inner)
@@ -146,18 +158,20 @@ fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
 /// The first address of `10.0.0.0/16` that no member has.
 fn free_address(deployment: &Deployment) -> Ipv4Addr {
     let is_taken = |address: &Ipv4Addr| {
-        deployment
-            .members
-            .iter()
-            .any(|it| it.addresses.contains(address) || it.hosts().contains(&address.to_string()))
+        deployment.members.iter().any(|member| {
+            member.addresses.contains(address) || member.hosts().contains(&address.to_string())
+        })
     };
     let first = Ipv4Addr::new(10, 0, 0, 1).to_bits();
-    (first..).map(Ipv4Addr::from_bits).find(|it| !is_taken(it)).expect("a cluster is small")
+    (first..)
+        .map(Ipv4Addr::from_bits)
+        .find(|address| !is_taken(address))
+        .expect("a cluster is small")
 }
 
 fn replace_ipv6(deployment: &mut Deployment) {
     let hosts = deployment.members.iter().flat_map(Member::hosts);
-    for host in BTreeSet::from_iter(hosts.filter(|it| it.parse::<Ipv6Addr>().is_ok())) {
+    for host in BTreeSet::from_iter(hosts.filter(|host| host.parse::<Ipv6Addr>().is_ok())) {
         let address = match url::is_routable(&host) {
             true => free_address(deployment),
             false if url::is_loopback(&host) => Ipv4Addr::LOCALHOST,
@@ -176,8 +190,8 @@ fn replace_ipv6(deployment: &mut Deployment) {
 /// Members whose peer URLs are different ports of one loopback run on one machine. In the sandbox
 /// each has a host of its own, so they get an address in common.
 fn share_loopback(deployment: &mut Deployment) {
-    let urls = deployment.members.iter().flat_map(|it| it.peer_urls());
-    let local = BTreeSet::from_iter(urls.filter(|it| url::has_loopback_host(it)));
+    let urls = deployment.members.iter().flat_map(|member| member.peer_urls());
+    let local = BTreeSet::from_iter(urls.filter(|address| url::has_loopback_host(address)));
     if local.len() > 1 {
         let address = free_address(deployment).to_string();
         let pairs = ["127.0.0.1", "localhost"].map(|old| (old.to_owned(), address.clone()));
@@ -204,13 +218,13 @@ fn assign_addresses(deployment: &mut Deployment) {
         let free = free_address(deployment);
         let member = &mut deployment.members[index];
         let routable: Vec<String> =
-            member.hosts().into_iter().filter(|it| url::is_routable(it)).collect();
+            member.hosts().into_iter().filter(|host| url::is_routable(host)).collect();
         // An address that it only advertises to clients may be another's, or that of a load
         // balancer.
         let belongs_to_member = |host: &&String| {
             ["listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"]
                 .iter()
-                .any(|flag| member.list(flag).iter().any(|it| url::host(it) == *host))
+                .any(|flag| member.list(flag).iter().any(|address| url::host(address) == *host))
                 || !shared.contains(*host)
         };
         for address in Vec::from_iter(
@@ -223,7 +237,8 @@ fn assign_addresses(deployment: &mut Deployment) {
         }
         let own = member.own_entry().map(|url| url::host(&url).to_owned());
         let names = routable.into_iter().chain(own);
-        let names = names.filter(|it| url::is_routable(it) && it.parse::<Ipv4Addr>().is_err());
+        let names =
+            names.filter(|name| url::is_routable(name) && name.parse::<Ipv4Addr>().is_err());
         // Compose resolves only the names of services, unless a name is one of a wider DNS.
         let is_known = |name: &String| member.aliases.is_none() || name.contains('.');
         let names = names.filter(is_known).chain(member.aliases.clone().unwrap_or_default());

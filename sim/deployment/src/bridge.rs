@@ -16,8 +16,9 @@ impl Member {
         let mut member = self.clone();
         let theirs = other.get(TRUST).and_then(|path| other.trusted(&path));
         if let Some(path) = self.get(TRUST) {
-            let own = member.trusted.iter_mut().find(|it| it.path == path)?;
-            let missing = theirs?.authorities.iter().filter(|it| !own.authorities.contains(it));
+            let own = member.trusted.iter_mut().find(|trusted| trusted.path == path)?;
+            let missing =
+                theirs?.authorities.iter().filter(|authority| !own.authorities.contains(authority));
             let missing = Vec::from_iter(missing);
             own.authorities.extend(missing.iter().copied());
             return (!missing.is_empty()).then_some(member);
@@ -30,9 +31,9 @@ impl Member {
         {
             own.insert(SECTION.to_owned(), keys.get(SECTION)?.clone());
         }
-        member
-            .given
-            .extend(other.given.iter().filter(|it| it.flag().starts_with("peer-")).cloned());
+        member.given.extend(
+            other.given.iter().filter(|setting| setting.flag().starts_with("peer-")).cloned(),
+        );
         member.certificates.extend(other.certificates.iter().cloned());
         member.trusted.extend(other.trusted.iter().cloned());
         Some(member)

@@ -59,7 +59,10 @@ struct Parsed {
 }
 
 fn common_name(name: &X509Name<'_>) -> String {
-    name.iter_common_name().find_map(|it| it.as_str().ok()).unwrap_or_default().to_owned()
+    name.iter_common_name()
+        .find_map(|attribute| attribute.as_str().ok())
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// The DNS name or IP address in a subject alternative name.
@@ -75,19 +78,19 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
+fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     let named = |name: &X509Name<'_>| (Identity(name.as_raw().to_vec(), None), common_name(name));
-    let mut subject = named(it.subject());
-    let mut issuer = named(it.issuer());
-    let read = Some((file.to_owned(), it.validity().not_after.timestamp() - now_s));
+    let mut subject = named(x509.subject());
+    let mut issuer = named(x509.issuer());
+    let read = Some((file.to_owned(), x509.validity().not_after.timestamp() - now_s));
     let mut certificate =
         Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
-    certificate.has_rsa_key = it.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
+    certificate.has_rsa_key = x509.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
     // A root's signature is not verified.
-    let is_weak = WITH_SHA1.contains(&&*it.signature_algorithm.algorithm.to_id_string())
-        && it.subject() != it.issuer();
+    let is_weak = WITH_SHA1.contains(&&*x509.signature_algorithm.algorithm.to_id_string())
+        && x509.subject() != x509.issuer();
     certificate.flaw = is_weak.then_some("is signed with SHA-1, which Go refuses since 1.18");
-    for extension in it.extensions() {
+    for extension in x509.extensions() {
         match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => subject.0.1 = Some(id.0.to_vec()),
             ParsedExtension::AuthorityKeyIdentifier(id) => {
@@ -95,7 +98,9 @@ fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
             }
             ParsedExtension::ExtendedKeyUsage(usage) if !usage.any => {
                 let usages = [(usage.server_auth, "server"), (usage.client_auth, "client")];
-                certificate.usages.extend(usages.iter().filter(|it| it.0).map(|it| it.1));
+                certificate
+                    .usages
+                    .extend(usages.iter().filter(|(is_set, _)| *is_set).map(|(_, usage)| *usage));
             }
             ParsedExtension::SubjectAlternativeName(names) => {
                 certificate.names.extend(names.general_names.iter().filter_map(host_of));
@@ -115,7 +120,9 @@ fn parse(
 ) -> Result<Vec<Parsed>, Unreadable> {
     let keys: Vec<String> = PAIRS.iter().filter_map(|(_, key, _)| member.get(key)).collect();
     let named = member.get(flag).filter(|path| !keys.contains(path));
-    let Some(path) = named.and_then(|it| locate(files, member, &it)) else { return Ok(Vec::new()) };
+    let Some(path) = named.and_then(|path| locate(files, member, &path)) else {
+        return Ok(Vec::new());
+    };
     let mut text = files.read_public(&path)?;
     let has_key = text.text.ends_with(KEY_BEGINS);
     if has_key {
@@ -123,12 +130,16 @@ fn parse(
     }
     let mut all = Vec::new();
     for pem in Pem::iter_from_buffer(text.text.as_bytes()) {
-        let described =
-            pem.ok().and_then(|it| Some(describe(&it.parse_x509().ok()?, &text.at(0).file, now_s)));
-        let begins =
-            (1..).zip(text.text.lines()).filter(|it| it.1.starts_with("-----BEGIN")).nth(all.len());
-        let malformed =
-            || text.at(begins.map_or(0, |it| it.0)).refuse("this is no X.509 certificate");
+        let described = pem
+            .ok()
+            .and_then(|block| Some(describe(&block.parse_x509().ok()?, &text.at(0).file, now_s)));
+        let begins = (1..)
+            .zip(text.text.lines())
+            .filter(|(_, line)| line.starts_with("-----BEGIN"))
+            .nth(all.len());
+        let malformed = || {
+            text.at(begins.map_or(0, |(number, _)| number)).refuse("this is no X.509 certificate")
+        };
         all.push(described.map_or_else(malformed, Ok)?);
     }
     // What follows a private key is not read.
@@ -140,10 +151,10 @@ fn parse(
 
 /// The index of an authority, which is added if it is new.
 fn authority(all: &mut Vec<Authority>, (identity, name): &(Identity, String)) -> usize {
-    all.iter().position(|it| it.identity.is(identity)).unwrap_or_else(|| {
+    all.iter().position(|known| known.identity.is(identity)).unwrap_or_else(|| {
         let plain = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
         let mut name = if plain.is_empty() { "ca".to_owned() } else { plain };
-        if all.iter().any(|it| it.name == name) {
+        if all.iter().any(|known| known.name == name) {
             name += &format!("-{}", all.len() + 1);
         }
         all.push(Authority { identity: identity.clone(), name, read: None });
@@ -181,18 +192,18 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
                 continue;
             };
             // The stand-in is signed directly by the first trusted authority in its chain.
-            let mut ancestors = chain.iter().flat_map(|it| [&it.subject, &it.issuer]);
-            let known =
-                ancestors.find(|it| authorities.iter().any(|known| known.identity.is(&it.0)));
+            let mut ancestors = chain.iter().flat_map(|parsed| [&parsed.subject, &parsed.issuer]);
+            let known = ancestors
+                .find(|ancestor| authorities.iter().any(|known| known.identity.is(&ancestor.0)));
             let issuer = authority(authorities, known.unwrap_or(&leaf.issuer));
-            let read = chain.iter().filter_map(|it| it.certificate.read.clone()).min();
+            let read = chain.iter().filter_map(|parsed| parsed.certificate.read.clone()).min();
             let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
-            let is_reversed = chain[1..]
-                .iter()
-                .any(|it| it.issuer.0.is(&leaf.subject.0) && !it.subject.0.is(&leaf.subject.0));
+            let is_reversed = chain[1..].iter().any(|parsed| {
+                parsed.issuer.0.is(&leaf.subject.0) && !parsed.subject.0.is(&leaf.subject.0)
+            });
             let reversed = is_reversed.then_some("must come before those of its authorities");
             member.certificates.push(Certificate {
-                flaw: reversed.or(chain.iter().find_map(|it| it.certificate.flaw)),
+                flaw: reversed.or(chain.iter().find_map(|parsed| parsed.certificate.flaw)),
                 path,
                 key_path,
                 issuer,
@@ -217,7 +228,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
             };
             let trusted = member
                 .get(trust_flag(side))
-                .and_then(|it| member.trusted(&it).map(|it| it.authorities[0]));
+                .and_then(|path| member.trusted(&path).map(|trusted| trusted.authorities[0]));
             let issuer = trusted.unwrap_or_else(|| {
                 authority(authorities, &(Identity::default(), "assumed-ca".into()))
             });
@@ -245,8 +256,10 @@ pub fn assume_missing(deployment: &mut Deployment) {
         for side in ["client", "peer"] {
             let system = (side == "peer" && member.certificate("peer-cert-file").is_some())
                 .then(|| SYSTEM_TRUST.to_owned());
-            if let Some(path) =
-                member.get(trust_flag(side)).or(system).filter(|it| member.trusted(it).is_none())
+            if let Some(path) = member
+                .get(trust_flag(side))
+                .or(system)
+                .filter(|path| member.trusted(path).is_none())
             {
                 assumed.insert(path.clone());
                 member.trusted.push(Trusted { path, authorities: issuers.clone() });
@@ -267,24 +280,26 @@ impl Member {
     /// The certificate that a flag names.
     pub(crate) fn certificate(&self, flag: &str) -> Option<&Certificate> {
         let path = self.get(flag)?;
-        self.certificates.iter().find(|it| it.path == path)
+        self.certificates.iter().find(|certificate| certificate.path == path)
     }
 
     pub(crate) fn trusted(&self, path: &str) -> Option<&Trusted> {
-        self.trusted.iter().find(|it| it.path == path)
+        self.trusted.iter().find(|trusted| trusted.path == path)
     }
 }
 
 impl Deployment {
     /// Whether a member presents a certificate from a file.
     pub fn has_certificates(&self) -> bool {
-        self.members.iter().any(|it| !it.in_use().is_empty())
+        self.members.iter().any(|member| !member.in_use().is_empty())
     }
 
     /// The file of the certificate that expires first, and the whole days until then.
     pub fn first_expiry(&self) -> Option<(String, i64)> {
-        let used = self.members.iter().flat_map(Member::in_use).map(|(_, it)| it);
-        let all = used.flat_map(|it| [&it.read, &self.authorities[it.issuer].read]).flatten();
+        let used = self.members.iter().flat_map(Member::in_use).map(|(_, certificate)| certificate);
+        let all = used
+            .flat_map(|certificate| [&certificate.read, &self.authorities[certificate.issuer].read])
+            .flatten();
         all.min_by_key(|(_, left)| *left).map(|(file, left)| (file.clone(), left.div_euclid(DAY_S)))
     }
 
@@ -306,7 +321,7 @@ impl Deployment {
                     None => problems.extend(
                         self.problems(member, side, certificate)
                             .iter()
-                            .map(|it| place.warn(said(it), reissue(file))),
+                            .map(|flaw| place.warn(said(flaw), reissue(file))),
                     ),
                 }
             }
@@ -322,9 +337,10 @@ impl Deployment {
     fn problems(&self, member: &Member, side: &str, certificate: &Certificate) -> Vec<String> {
         let flag =
             if side == "peer" { "initial-advertise-peer-urls" } else { "advertise-client-urls" };
-        let urls = member.list(flag).into_iter().filter(|it| it.starts_with("https:"));
-        let unnamed =
-            urls.filter(|it| url::host(it) != "0.0.0.0" && !certificate.covers(url::host(it)));
+        let urls = member.list(flag).into_iter().filter(|address| address.starts_with("https:"));
+        let unnamed = urls.filter(|address| {
+            url::host(address) != "0.0.0.0" && !certificate.covers(url::host(address))
+        });
         let mut problems: Vec<String> =
             unnamed.map(|url| format!("has no alternative name for {url}")).collect();
         let dials = match side {
@@ -335,12 +351,13 @@ impl Deployment {
             }
         };
         let needed = ["server"].into_iter().chain(dials.then_some("client"));
-        let lacking =
-            needed.filter(|it| !certificate.usages.is_empty() && !certificate.usages.contains(it));
+        let lacking = needed
+            .filter(|usage| !certificate.usages.is_empty() && !certificate.usages.contains(usage));
         problems.extend(lacking.map(|usage| format!("lacks the extended key usage for a {usage}")));
         let key = if certificate.has_rsa_key { "_RSA_" } else { "_ECDSA_" };
-        let suites =
-            member.get("cipher-suites").filter(|it| it.contains("_WITH_") && !it.contains(key));
+        let suites = member
+            .get("cipher-suites")
+            .filter(|suites| suites.contains("_WITH_") && !suites.contains(key));
         if suites.is_some() {
             problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
         }
@@ -351,7 +368,8 @@ impl Deployment {
         let distrusts = |other: &&Member| {
             let trusted =
                 other.get(trust_flag(side)).and_then(|path| other.trusted(&path).cloned());
-            dials && trusted.is_some_and(|it| !it.authorities.contains(&certificate.issuer))
+            dials
+                && trusted.is_some_and(|trusted| !trusted.authorities.contains(&certificate.issuer))
         };
         let distrusting = self.members.iter().find(distrusts);
         problems.extend(distrusting.map(|distrusting| {
@@ -370,14 +388,14 @@ impl Member {
     fn reverse_lookup(&self) -> Option<Guess> {
         let certificate =
             self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
-        let mut own = self.hosts().into_iter().filter(|it| url::is_routable(it));
+        let mut own = self.hosts().into_iter().filter(|host| url::is_routable(host));
         let skips = self.is_on("peer-skip-client-san-verification")
             || self.is_on("experimental-peer-skip-client-san-verification");
-        let has_wildcard = certificate.names.iter().any(|it| it.starts_with("*."));
+        let has_wildcard = certificate.names.iter().any(|name| name.starts_with("*."));
         let needs_it = self.has_tls("peer")
             && has_wildcard
             && !skips
-            && !own.any(|it| certificate.names.contains(&it));
+            && !own.any(|host| certificate.names.contains(&host));
         needs_it.then(|| {
             self.place_of("peer-cert-file").guess(
                 Topic::Certificates,
@@ -391,7 +409,7 @@ impl Member {
     fn in_use(&self) -> Vec<(&'static str, &Certificate)> {
         let sides = [("client", "cert-file"), ("peer", "peer-cert-file")].into_iter();
         sides
-            .filter(|it| self.has_tls(it.0))
+            .filter(|(side, _)| self.has_tls(side))
             .filter_map(|(side, flag)| Some((side, self.certificate(flag)?)))
             .collect()
     }

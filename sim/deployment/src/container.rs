@@ -60,7 +60,9 @@ impl Container {
     /// unit.
     pub fn replace_at_each_start(&mut self) {
         let volumes = self.mounts.iter_mut().map(|(_, volume)| volume).chain([&mut self.root]);
-        volumes.filter(|it| **it == Volume::Scratch).for_each(|it| *it = Volume::Memory);
+        volumes
+            .filter(|volume| **volume == Volume::Scratch)
+            .for_each(|volume| *volume = Volume::Memory);
     }
 
     /// The volume that holds a path, and the rest of that path.
@@ -104,8 +106,9 @@ impl Container {
 
 /// When the files at a path of a host are lost. Source: file-hierarchy(7).
 pub fn on_host(path: &Path) -> Option<Volatile> {
-    let is_temporary =
-        ["/dev/shm", "/run", "/var/run", "/tmp"].iter().any(|it| path.starts_with(it));
+    let is_temporary = ["/dev/shm", "/run", "/var/run", "/tmp"]
+        .iter()
+        .any(|directory| path.starts_with(directory));
     let why = "is in a directory that is emptied at each boot";
     is_temporary.then_some(Volatile { why, at_restart: false, at_power_loss: true })
 }
@@ -114,11 +117,12 @@ pub fn on_host(path: &Path) -> Option<Volatile> {
 pub fn bytes(quantity: &str) -> Option<u64> {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let unit = quantity[number.len()..].to_ascii_uppercase();
-    let power =
-        ["", "K", "M", "G", "T"].iter().position(|it| *it == unit.trim_end_matches(['I', 'B']))?;
+    let power = ["", "K", "M", "G", "T"]
+        .iter()
+        .position(|prefix| *prefix == unit.trim_end_matches(['I', 'B']))?;
     let base = if unit.len() > 1 { 1_024f64 } else { 1_000f64 };
     Some(
-        (number.trim().parse::<f64>().ok().filter(|it| *it >= 0.0)? * base.powi(power as i32))
+        (number.trim().parse::<f64>().ok().filter(|value| *value >= 0.0)? * base.powi(power as i32))
             as u64,
     )
 }

@@ -47,7 +47,7 @@ impl Text {
     /// The same for a line that begins with a key of YAML.
     pub fn find_key(&self, key: &str, from: usize) -> Place {
         self.first(from, |line| {
-            line.split(':').next().is_some_and(|it| it.trim_matches([' ', '"', '\'']) == key)
+            line.split(':').next().is_some_and(|first| first.trim_matches([' ', '"', '\'']) == key)
         })
     }
 
@@ -153,7 +153,8 @@ impl Files {
     /// Finds the file that `owner` names by its path on a host. It is sought below the root, and
     /// then by ever shorter ends of its path beside `owner`, or one directory above that.
     pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
-        let parts = Path::new(named).components().filter(|it| matches!(it, Component::Normal(_)));
+        let parts =
+            Path::new(named).components().filter(|part| matches!(part, Component::Normal(_)));
         let parts: Vec<Component<'_>> = parts.collect();
         let end = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
         let directory = owner.parent()?;

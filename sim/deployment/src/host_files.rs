@@ -89,7 +89,7 @@ impl Member {
                 .container
                 .as_ref()
                 .filter(|_| flag.name.ends_with("-dir"))
-                .and_then(|it| it.inside(&flag.value));
+                .and_then(|container| container.inside(&flag.value));
             text += &format!("    - --{}={}\n", flag.name, inside.as_ref().unwrap_or(&flag.value));
         }
         text.extend(self.given_as(Source::Variable).next().map(|_| "    env:\n"));
@@ -99,7 +99,9 @@ impl Member {
         let release = self.release.as_deref().unwrap_or("latest");
         text += &format!("    image: etcd:{release}\n    name: etcd\n    volumeMounts:\n");
         let mut volumes = "  hostNetwork: true\n  volumes:\n".to_owned();
-        for (index, (at, volume)) in self.container.iter().flat_map(|it| &it.mounts).enumerate() {
+        for (index, (at, volume)) in
+            self.container.iter().flat_map(|container| &container.mounts).enumerate()
+        {
             let Volume::Host(path) = volume else { continue };
             let has_data =
                 self.get("data-dir").is_some_and(|data| Path::new(&data).starts_with(path));

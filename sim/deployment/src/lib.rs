@@ -151,7 +151,7 @@ impl Deployment {
         };
         formats::read_all(&request.files, &mut files, &mut deployment)?;
         let mut tags = deployment.members.iter().filter_map(|member| member.release.clone());
-        deployment.release = tags.next().filter(|first| tags.all(|it| it == *first));
+        deployment.release = tags.next().filter(|first| tags.all(|tag| tag == *first));
         certificates::read(&mut deployment, &mut files, request.now_s)?;
         pattern::complete(
             &mut deployment,
@@ -179,7 +179,7 @@ impl Deployment {
     /// The longest election timeout of a member.
     pub fn election(&self) -> Duration {
         let own = |member: &Member| member.get("election-timeout")?.parse().ok();
-        let longest = self.members.iter().map(|it| own(it).unwrap_or(1_000)).max();
+        let longest = self.members.iter().map(|member| own(member).unwrap_or(1_000)).max();
         // etcd refuses more than 50 s.
         Duration::from_millis(longest.expect("there is a member").min(50_000))
     }

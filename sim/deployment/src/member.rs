@@ -75,7 +75,9 @@ impl Member {
 
     /// Where a flag is set, if it is.
     pub fn setting(&self, flag: &str) -> Option<Setting> {
-        self.written().into_iter().rfind(|it| it.flag() == flag && !it.value.is_empty())
+        self.written()
+            .into_iter()
+            .rfind(|setting| setting.flag() == flag && !setting.value.is_empty())
     }
 
     /// Where a flag is set, or else where the member is defined.
@@ -109,15 +111,22 @@ impl Member {
     /// Where the directory of a flag is on its host, as far as that is known.
     fn on_host(&self, flag: &str) -> Option<PathBuf> {
         let path = self.get(flag)?;
-        Some(self.container.as_ref().and_then(|it| it.source_of(&path)).unwrap_or(path.into()))
+        Some(
+            self.container
+                .as_ref()
+                .and_then(|container| container.source_of(&path))
+                .unwrap_or(path.into()),
+        )
     }
 
     /// Whether a restart with the settings of `next` finds the data that this member has.
     pub fn passes_data_to(&self, next: &Member) -> bool {
         let place = |member: &Member, flag| (member.get(flag), member.on_host(flag));
         self.volatile == next.volatile
-            && self.volatile.as_ref().is_none_or(|it| !it.at_restart)
-            && ["data-dir", "wal-dir"].into_iter().all(|it| place(self, it) == place(next, it))
+            && self.volatile.as_ref().is_none_or(|volatile| !volatile.at_restart)
+            && ["data-dir", "wal-dir"]
+                .into_iter()
+                .all(|flag| place(self, flag) == place(next, flag))
     }
 
     /// The directory on its host that etcd creates in an empty data directory.
@@ -128,13 +137,13 @@ impl Member {
     /// Whether its unit refuses to start it with an empty data directory.
     pub fn is_guarded(&self) -> bool {
         self.member_dir()
-            .is_some_and(|own| self.required.iter().any(|it| Path::new(it).starts_with(&own)))
+            .is_some_and(|own| self.required.iter().any(|path| Path::new(path).starts_with(&own)))
     }
 
     /// The edit that makes [`Member::is_guarded`] true, if a unit starts it.
     pub fn guard(&self) -> Option<Edit> {
         let directory =
-            self.member_dir().filter(|it| it.is_absolute() && self.volatile.is_none())?;
+            self.member_dir().filter(|path| path.is_absolute() && self.volatile.is_none())?;
         let directory = shlex::try_quote(directory.to_str()?).ok()?;
         let line = format!("ExecStartPre=/usr/bin/test -d {directory}");
         Some(self.launcher.exec_start.as_ref()?.insert("ExecStart", &line))
@@ -148,8 +157,10 @@ impl Member {
     /// Takes the peer URL from where it listens, unless that URL is written.
     pub(crate) fn derive_peer_url(&mut self) {
         let flag = "initial-advertise-peer-urls";
-        let listening =
-            self.list("listen-peer-urls").into_iter().find(|it| url::has_routable_host(it));
+        let listening = self
+            .list("listen-peer-urls")
+            .into_iter()
+            .find(|address| url::has_routable_host(address));
         if self.setting(flag).is_none()
             && let Some(url) = listening
         {
@@ -161,7 +172,8 @@ impl Member {
     /// its default route. That is taken to be where its `initial-cluster` has it.
     pub(crate) fn assume_default_route(&mut self) {
         let flag = "initial-advertise-peer-urls";
-        let is_open = self.list("listen-peer-urls").iter().any(|it| url::host(it) == "0.0.0.0");
+        let is_open =
+            self.list("listen-peer-urls").iter().any(|address| url::host(address) == "0.0.0.0");
         if let Some(own) = self.own_entry().filter(|_| is_open && self.setting(flag).is_none())
             && url::has_routable_host(&own)
             && url::is_alike(&own, &self.peer_url())
@@ -186,7 +198,7 @@ impl Member {
     }
 
     pub(crate) fn flags_and_variables(&self) -> Flags {
-        self.given.iter().map(|it| (it.name.clone(), it.value.clone())).collect()
+        self.given.iter().map(|setting| (setting.name.clone(), setting.value.clone())).collect()
     }
 
     /// The absolute path of its configuration file, if it has one.
@@ -205,17 +217,22 @@ impl Member {
     pub fn get(&self, flag: &str) -> Option<String> {
         let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
         let settings = detsim_settings::effective(&self.flags_and_variables(), &files, true)?;
-        value_of(&settings, flag).filter(|it| !it.is_empty()).map(str::to_owned)
+        value_of(&settings, flag).filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
     /// The same, split at its commas.
     pub fn list(&self, flag: &str) -> Vec<String> {
-        self.get(flag).iter().flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect()
+        self.get(flag)
+            .iter()
+            .flat_map(|value| value.split(','))
+            .map(|item| item.trim().to_owned())
+            .collect()
     }
 
     /// Whether a Boolean flag is on.
     pub fn is_on(&self, flag: &str) -> bool {
-        self.get(flag).is_some_and(|it| ["1", "t", "true"].contains(&&*it.to_ascii_lowercase()))
+        self.get(flag)
+            .is_some_and(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
     }
 
     /// Its name in the cluster.
@@ -238,7 +255,7 @@ impl Member {
     /// Whether it is meant only for clients on its own host.
     pub fn is_local(&self) -> bool {
         let urls = [self.list("listen-client-urls"), self.list("advertise-client-urls")].concat();
-        urls.iter().all(|it| it.starts_with("unix") || url::has_loopback_host(it))
+        urls.iter().all(|address| address.starts_with("unix") || url::has_loopback_host(address))
     }
 
     /// Whether it uses TLS on its port for `client` or `peer`.
@@ -249,7 +266,9 @@ impl Member {
     /// The names and peer URLs in its `initial-cluster`, with the first URL of each name.
     pub fn listed(&self) -> Vec<(String, String)> {
         let mut listed: Vec<(String, String)> = Vec::new();
-        for (name, url) in self.list("initial-cluster").iter().filter_map(|it| it.split_once('=')) {
+        for (name, url) in
+            self.list("initial-cluster").iter().filter_map(|entry| entry.split_once('='))
+        {
             if listed.iter().all(|(known, _)| known != name) {
                 listed.push((name.to_owned(), url.to_owned()));
             }
@@ -274,7 +293,7 @@ impl Member {
         if let Some((_, keys)) = &mut self.file {
             keys.insert(flag.to_owned(), typed(flag, value));
         } else if let Some(known) =
-            self.given.iter_mut().find(|it| flags::setting(&it.name) == flag)
+            self.given.iter_mut().find(|setting| flags::setting(&setting.name) == flag)
         {
             value.clone_into(&mut known.value);
         } else {
@@ -284,7 +303,7 @@ impl Member {
 
     /// Removes a flag from all sources.
     pub fn remove(&mut self, flag: &str) {
-        self.given.retain(|it| flags::setting(&it.name) != flag);
+        self.given.retain(|setting| flags::setting(&setting.name) != flag);
         if let Some((_, keys)) = &mut self.file {
             keys.retain(|key, _| !key.eq_ignore_ascii_case(flag));
         }

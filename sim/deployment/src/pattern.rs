@@ -21,7 +21,7 @@ pub fn complete(
     refuse_duplicates(&deployment.members)?;
     join(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
-    let is_pattern = before.iter().any(|it| it.is_derived);
+    let is_pattern = before.iter().any(|member| member.is_derived);
     let listed = match pattern.needs_data() {
         true if is_pattern => {
             before.iter().map(|member| (member.name(), member.peer_url())).collect()
@@ -83,8 +83,8 @@ pub fn complete(
 fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
     let first = &members[0];
     let has_joined = first.launcher.kind == LauncherKind::StaticPod
-        && members.iter().all(|it| it.joins() && !it.needs_data())
-        && members.iter().any(|it| it.is_derived);
+        && members.iter().all(|member| member.joins() && !member.needs_data())
+        && members.iter().any(|member| member.is_derived);
     let may_have_peers = members.len() == 1
         && size.is_none()
         && first.aliases.is_none()
@@ -109,13 +109,14 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, guesses, .. } = deployment;
     let is_alone =
         |member: &Member| member.listed().len() == 1 && member.launcher.kind != LauncherKind::Pod;
-    if members.iter().all(|it| it.place.file == members[0].place.file)
+    if members.iter().all(|member| member.place.file == members[0].place.file)
         || !members.iter().all(is_alone)
     {
         return Ok(());
     }
     members.iter_mut().for_each(Member::derive_peer_url);
-    if let Some(member) = members.iter().find(|it| !url::has_routable_host(&it.peer_url())) {
+    if let Some(member) = members.iter().find(|member| !url::has_routable_host(&member.peer_url()))
+    {
         return member.place.refuse(
             "this member lists no peer, and no peer can reach it: rehearse each cluster by itself",
         );
@@ -137,11 +138,11 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
 /// Gives the name of a member to each host whose file does not say what it is called.
 fn name_hosts(deployment: &mut Deployment) {
     for member in &mut deployment.members {
-        if member.written().iter().any(|it| it.value.contains(THIS_HOST)) {
+        if member.written().iter().any(|setting| setting.value.contains(THIS_HOST)) {
             let listed = member.listed();
             let own = member.peer_url();
             let entry = listed.iter().find(|(_, url)| *url == own).or(listed.first());
-            let name = entry.map(|(name, _)| name.clone()).filter(|it| !it.contains(THIS_HOST));
+            let name = entry.map(|(name, _)| name.clone()).filter(|name| !name.contains(THIS_HOST));
             let name = name.unwrap_or_else(|| "host1".to_owned());
             member.replace(&[(THIS_HOST.to_owned(), name.clone())], true);
             deployment
@@ -161,7 +162,7 @@ fn refuse_duplicates(members: &[Member]) -> Result<(), Unreadable> {
             || one.place == other.place && one.references.is_empty()
     };
     for (index, member) in members.iter().enumerate() {
-        if let Some(duplicate) = members[..index].iter().find(|it| is_same(it, member)) {
+        if let Some(duplicate) = members[..index].iter().find(|earlier| is_same(earlier, member)) {
             return member.place.refuse(format!(
                 "{} already describes the member {}",
                 duplicate.place,
@@ -182,12 +183,12 @@ fn unused(deployment: &Deployment, host: &str) -> Option<String> {
     let taken: Vec<String> = deployment.members.iter().flat_map(Member::hosts).collect();
     let listed: Vec<(String, String)> =
         deployment.members.iter().flat_map(Member::listed).collect();
-    let after =
-        (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX).map(|it| Ipv4Addr::from_bits(it + 1));
+    let after = (host.parse::<Ipv4Addr>().ok()?.to_bits()..u32::MAX)
+        .map(|bits| Ipv4Addr::from_bits(bits + 1));
     let is_free = |address: &String| {
         !taken.contains(address) && listed.iter().all(|(_, url)| url::host(url) != address)
     };
-    after.map(|it| it.to_string()).find(is_free)
+    after.map(|address| address.to_string()).find(is_free)
 }
 
 fn derive(
@@ -210,7 +211,7 @@ fn derive(
         pairs.extend(other_ports(pattern, url, deployment.members.len()));
     }
     pairs.retain(|(old, new)| old != new);
-    for other in pattern.hosts().into_iter().skip(1).filter(|it| url::is_routable(it)) {
+    for other in pattern.hosts().into_iter().skip(1).filter(|host| url::is_routable(host)) {
         pairs.extend(unused(deployment, &other).map(|address| (other, address)));
     }
     let mut member =
@@ -221,10 +222,14 @@ fn derive(
     }
     // A certificate that names other members too is one file for all, and must name this one
     // itself.
-    let others: Vec<String> =
-        pattern.listed().into_iter().map(|(_, url)| url).filter(|it| *it != own).collect();
+    let others: Vec<String> = pattern
+        .listed()
+        .into_iter()
+        .map(|(_, url)| url)
+        .filter(|address| *address != own)
+        .collect();
     for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {
-        if others.iter().any(|it| given.covers(url::host(it))) {
+        if others.iter().any(|address| given.covers(url::host(address))) {
             derived.names.clone_from(&given.names);
             derived.common_name.clone_from(&given.common_name);
         }

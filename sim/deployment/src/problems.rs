@@ -32,10 +32,12 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
         let has_advertised_urls =
             member.setting("advertise-client-urls").is_some() || member.file.is_some();
         let topic = if has_advertised_urls { Topic::Clients } else { Topic::FirstStart };
-        all.extend(clients_cannot_connect(member, members).map(|it| Problem { topic, ..it }));
+        all.extend(
+            clients_cannot_connect(member, members).map(|problem| Problem { topic, ..problem }),
+        );
         all.extend(members[..index].iter().find_map(|other| conflict_between(member, other)));
     }
-    all.sort_by_key(|it| (it.place.clone(), it.remedy.title.clone()));
+    all.sort_by_key(|problem| (problem.place.clone(), problem.remedy.title.clone()));
     all.dedup_by(|later, first| {
         let is_same = (&later.place, &later.remedy.title) == (&first.place, &first.remedy.title)
             && (later.place.line > 0 || later.what == first.what);
@@ -46,8 +48,9 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
 }
 
 fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Problem> {
-    let of = |source| member.given.iter().filter(move |it| it.source == source);
-    let variables = of(Source::Variable).filter(|it| !it.value.is_empty() && member.file.is_none());
+    let of = |source| member.given.iter().filter(move |setting| setting.source == source);
+    let variables =
+        of(Source::Variable).filter(|variable| !variable.value.is_empty() && member.file.is_none());
     let pairs = variables.filter_map(|variable| {
         Some((variable, of(Source::Flag).find(|flag| flag.name == variable.flag())?))
     });
@@ -71,7 +74,7 @@ fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Pro
 /// The values that were meant otherwise than etcd reads them.
 fn malformed(member: &Member) -> Vec<Problem> {
     let mut all = Vec::new();
-    for setting in member.written().into_iter().filter(|it| is_flag(&it.flag())) {
+    for setting in member.written().into_iter().filter(|setting| is_flag(&setting.flag())) {
         let flag = setting.flag();
         let name = setting.spelled();
         let (what, title, value) = match (setting.value.split_once(" #"), bytes(&setting.value)) {
@@ -100,7 +103,7 @@ fn malformed(member: &Member) -> Vec<Problem> {
 
 fn short_election_timeout(member: &Member) -> Option<Problem> {
     let number =
-        |flag, default| member.get(flag).map_or(Some(default), |it| it.parse::<u64>().ok());
+        |flag, default| member.get(flag).map_or(Some(default), |value| value.parse::<u64>().ok());
     let heartbeat = number("heartbeat-interval", 100)?;
     let election = number("election-timeout", 1_000)?;
     let longer = heartbeat.saturating_mul(10).to_string();
@@ -156,7 +159,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         }
 
         _ if members.len() > 1
-            && members.iter().all(|it| it.listed().len() == 1 && !it.joins()) =>
+            && members.iter().all(|other| other.listed().len() == 1 && !other.joins()) =>
         {
             place.reject("Each member lists only itself, and so is a cluster of its own.", all)
         }
@@ -188,7 +191,7 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
 
 /// Whether a member listens, by this flag, where another host dials a URL.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
-    let mut published = member.container.iter().flat_map(|it| &it.published);
+    let mut published = member.container.iter().flat_map(|container| &container.published);
     let inner = published.find(|(outer, _)| outer == url::port(dialed));
     let dialed = inner.map_or(dialed.to_owned(), |(outer, inner)| {
         dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
@@ -198,7 +201,8 @@ fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
 
 /// The URL on which to listen for one that is advertised.
 fn listener(member: &Member, advertised: &str) -> String {
-    let is_on_host = member.container.as_ref().is_none_or(|it| it.network == Network::Host);
+    let is_on_host =
+        member.container.as_ref().is_none_or(|container| container.network == Network::Host);
     let is_own = is_on_host && url::host(advertised).parse::<IpAddr>().is_ok();
     if is_own { advertised.to_owned() } else { url::with_host(advertised, "0.0.0.0") }
 }
@@ -233,7 +237,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     let listen = "listen-client-urls";
     let is_of_other = |host: &str| {
         host != url::host(&member.peer_url())
-            && members.iter().any(|it| url::host(&it.peer_url()) == host)
+            && members.iter().any(|other| url::host(&other.peer_url()) == host)
     };
     let resolves = |host: &str| {
         host.contains(['.', ':'])
@@ -256,7 +260,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     let Some(listening) = member
         .list(listen)
         .into_iter()
-        .find(|it| it.starts_with("http") && !url::has_loopback_host(it))
+        .find(|address| address.starts_with("http") && !url::has_loopback_host(address))
     else {
         let added = listener(member, wrong);
         let all = if added == *wrong { format!("{added},{}", member.get(listen)?) } else { added };
@@ -311,7 +315,7 @@ fn container_problems(member: &Member) -> Vec<Problem> {
             && host.parse().is_ok_and(|address| !member.addresses.contains(&address))
     };
     for flag in ["listen-peer-urls", "listen-client-urls"] {
-        let fixed = member.list(flag).into_iter().find(|it| is_fixed(url::host(it)));
+        let fixed = member.list(flag).into_iter().find(|address| is_fixed(url::host(address)));
         if let Network::Pod = container.network
             && let Some(url) = fixed
             && let Some(setting) = member.setting(flag)
@@ -320,16 +324,21 @@ fn container_problems(member: &Member) -> Vec<Problem> {
             all.push(setting.place.reject(what, Remedy::new("Set hostNetwork to true.", [])));
         }
     }
-    let is_file =
-        |flag: &str| ["cert-file", "key-file", "ca-file"].iter().any(|it| flag.ends_with(it));
-    let files =
-        member.written().into_iter().filter(|it| is_file(&it.flag()) && !it.value.is_empty());
-    all.extend(files.filter(|it| container.mount_of(&it.value).is_none()).map(|setting| {
-        setting.place.warn(
-            format!("No volume holds {}, so it must be in the image.", setting.value),
-            Remedy::new("Mount the certificates into the container.", []),
-        )
-    }));
+    let is_file = |flag: &str| {
+        ["cert-file", "key-file", "ca-file"].iter().any(|suffix| flag.ends_with(suffix))
+    };
+    let files = member
+        .written()
+        .into_iter()
+        .filter(|setting| is_file(&setting.flag()) && !setting.value.is_empty());
+    all.extend(files.filter(|setting| container.mount_of(&setting.value).is_none()).map(
+        |setting| {
+            setting.place.warn(
+                format!("No volume holds {}, so it must be in the image.", setting.value),
+                Remedy::new("Mount the certificates into the container.", []),
+            )
+        },
+    ));
     all
 }
 
@@ -376,8 +385,9 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
         return None;
     };
     let peer_urls = other.peer_urls();
-    let is_by_name = peer_urls.iter().any(|it| aliases.iter().any(|name| name == url::host(it)));
-    (is_by_name && !own.iter().any(|it| theirs.contains(it))).then(|| {
+    let is_by_name =
+        peer_urls.iter().any(|address| aliases.iter().any(|name| name == url::host(address)));
+    (is_by_name && !own.iter().any(|network| theirs.contains(network))).then(|| {
         member.place.reject(
             format!("This member has no network in common with {name}."),
             Remedy::new("Attach all members to one network.", []),

@@ -26,6 +26,8 @@ pub struct Trusted {
 impl Certificate {
     pub fn covers(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
-        self.names.iter().any(|it| it.eq_ignore_ascii_case(host) || Some(it) == wildcard.as_ref())
+        self.names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(host) || Some(name) == wildcard.as_ref())
     }
 }

@@ -46,7 +46,7 @@ impl Member {
             lines.push(format!("clear-flags {host}"));
             before.clear();
         }
-        lines.extend(flag_lines(host, after.into_iter().filter(|it| !before.contains(it))));
+        lines.extend(flag_lines(host, after.into_iter().filter(|flag| !before.contains(flag))));
         if let Some(path) = to.file_path().filter(|_| self.file_text() != to.file_text()) {
             lines.push(format!(
                 "file {host} {} text={}",
@@ -97,9 +97,9 @@ impl Deployment {
 
     /// How many members create the cluster. The others are added one by one, as kubeadm does it.
     fn founders(&self) -> usize {
-        let founders: Vec<&Member> = self.members.iter().filter(|it| !it.joins()).collect();
-        let grows =
-            !founders.is_empty() && founders.iter().all(|it| it.listed().len() == founders.len());
+        let founders: Vec<&Member> = self.members.iter().filter(|member| !member.joins()).collect();
+        let grows = !founders.is_empty()
+            && founders.iter().all(|member| member.listed().len() == founders.len());
         if grows { founders.len() } else { self.members.len() }
     }
 
@@ -124,7 +124,10 @@ impl Deployment {
     /// deployment that it replaces.
     pub fn authorities(&self) -> Vec<String> {
         let all = self.authorities.iter();
-        all.map(|it| format!("authority {}{}", it.name, expires(it.read.as_ref()))).collect()
+        all.map(|authority| {
+            format!("authority {}{}", authority.name, expires(authority.read.as_ref()))
+        })
+        .collect()
     }
 
     /// The statements that give a host without flags the addresses, settings and files of a member.
@@ -137,8 +140,11 @@ impl Deployment {
             addresses.join(","),
             quoted_if_needed(&name)
         )];
-        let names =
-            member.aliases.iter().flatten().filter_map(|it| host_name(&format!("http://{it}:0")));
+        let names = member
+            .aliases
+            .iter()
+            .flatten()
+            .filter_map(|alias| host_name(&format!("http://{alias}:0")));
         lines.extend(names.map(|name| format!("resolve {name} to={host}")));
         lines.extend(flag_lines(host, member.flags_and_variables()));
         if let Some(path) = member.file_path() {
@@ -173,15 +179,17 @@ impl Deployment {
     }
 
     fn named(&self, authorities: impl Iterator<Item = usize>) -> String {
-        let names =
-            BTreeSet::from_iter(authorities).into_iter().map(|it| &*self.authorities[it].name);
+        let names = BTreeSet::from_iter(authorities)
+            .into_iter()
+            .map(|index| &*self.authorities[index].name);
         names.collect::<Vec<&str>>().join(",")
     }
 
     /// Clients trust the issuers of the members' certificates. They present one for the user
     /// `root`.
     pub fn clients(&self) -> Vec<String> {
-        let secured: Vec<&Member> = self.members.iter().filter(|it| it.has_tls("client")).collect();
+        let secured: Vec<&Member> =
+            self.members.iter().filter(|member| member.has_tls("client")).collect();
         let Some(first) = secured.first() else { return Vec::new() };
         let mut lines = Vec::new();
         if let Some(trusted) = first.get("trusted-ca-file").and_then(|path| first.trusted(&path)) {
@@ -196,7 +204,7 @@ impl Deployment {
             ));
         }
         let issuers: Option<Vec<usize>> =
-            secured.iter().map(|it| Some(it.certificate("cert-file")?.issuer)).collect();
+            secured.iter().map(|member| Some(member.certificate("cert-file")?.issuer)).collect();
         lines.extend(
             issuers.map(|all| format!("trust clients authorities={}", self.named(all.into_iter()))),
         );
@@ -223,7 +231,7 @@ impl Deployment {
         self.members
             .iter()
             .enumerate()
-            .any(|(index, it)| !it.change_to("", &self.at_first(index)).is_empty())
+            .any(|(index, member)| !member.change_to("", &self.at_first(index)).is_empty())
     }
 
     /// The statements that create the cluster, and leave each member configured as its file says.

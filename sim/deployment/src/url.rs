@@ -42,7 +42,8 @@ pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
         let is_inside = is_word(text[..text.len() - rest.len()].chars().next_back());
-        let fits = |old: &str| rest.strip_prefix(old).is_some_and(|it| !is_word(it.chars().next()));
+        let fits =
+            |old: &str| rest.strip_prefix(old).is_some_and(|after| !is_word(after.chars().next()));
         let found = pairs.iter().filter(|(old, _)| !old.is_empty() && !is_inside && fits(old));
         match found.max_by_key(|(old, _)| old.len()) {
             Some((old, new)) => (replaced, rest) = (replaced + new, &rest[old.len()..]),

@@ -124,7 +124,11 @@ impl Run {
             {
                 add(
                     name,
-                    requests.latencies.at(share).filter(|it| *it != NEVER).map(|it| it as f64),
+                    requests
+                        .latencies
+                        .at(share)
+                        .filter(|nanos| *nanos != NEVER)
+                        .map(|nanos| nanos as f64),
                 );
             }
             let plain = [
@@ -132,7 +136,10 @@ impl Run {
                 ("mean_ns", requests.latencies.mean().map(|mean| mean as f64)),
                 ("offered_per_s", requests.offered()),
                 ("achieved_per_s", requests.achieved()),
-                ("errors_percent", requests.errors().map(|it| f64::from(it) / 100.0)),
+                (
+                    "errors_percent",
+                    requests.errors().map(|hundredths| f64::from(hundredths) / 100.0),
+                ),
             ];
             for (name, value) in plain.into_iter().filter(|(_, value)| value.is_some()) {
                 add(name, value);
@@ -245,24 +252,26 @@ impl Subject {
 
     /// The requests of a kind, such as `write`.
     pub fn requests_of(&self, kind: &str) -> Option<&Requests> {
-        self.requests.iter().find(|it| it.0 == kind).map(|it| &it.1)
+        self.requests.iter().find(|(name, _)| *name == kind).map(|(_, requests)| requests)
     }
 
     /// The offered and the achieved rate, if the cluster has not kept up.
     pub fn shortfall(&self) -> Option<(f64, f64)> {
-        let all = self.requests_of("all").filter(|it| it.falls_short() && !self.is_closed_loop)?;
+        let all = self
+            .requests_of("all")
+            .filter(|requests| requests.falls_short() && !self.is_closed_loop)?;
         all.offered().and(self.median("all.offered_per_s")).zip(self.median("all.achieved_per_s"))
     }
 
     /// Adds a run.
     pub fn add(&mut self, run: Run, requests: &[(&'static str, Requests)]) {
         for (kind, more) in requests {
-            match self.requests.iter_mut().find(|it| it.0 == *kind) {
+            match self.requests.iter_mut().find(|(name, _)| name == kind) {
                 Some((_, all)) => all.add(more),
                 None => self.requests.push((kind, more.clone())),
             }
         }
-        self.runs.insert(self.runs.partition_point(|it| it.seed < run.seed), run);
+        self.runs.insert(self.runs.partition_point(|earlier| earlier.seed < run.seed), run);
     }
 
     /// Its runs by the zone of their leader, which is empty if that was not placed.
@@ -281,13 +290,15 @@ impl Subject {
     /// A figure of each run that has it.
     pub fn samples(&self, key: &str) -> Vec<f64> {
         let samples = self.runs.iter().filter_map(|run| run.figures.get(key));
-        samples.map(|it| it.unwrap_or(f64::INFINITY)).collect()
+        samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
     }
 
     /// The largest share of the time for which a kind of resource, such as `CPU`, was busy.
     pub fn busy(&self, resource: &str) -> f64 {
         let all = self.runs.iter().flat_map(|run| run.utilizations.iter().flatten());
-        all.filter(|it| it.resource == resource).map(|it| it.share).fold(0.0, f64::max)
+        all.filter(|utilization| utilization.resource == resource)
+            .map(|utilization| utilization.share)
+            .fold(0.0, f64::max)
     }
 
     /// The median of a figure, with its interval.
@@ -315,7 +326,7 @@ pub struct Change {
 impl Change {
     /// B's median as a multiple of A's; 1 if they are equal, even at zero or infinity.
     pub fn ratio(&self) -> f64 {
-        let [a, b] = self.estimates.map(|it| it.median);
+        let [a, b] = self.estimates.map(|estimate| estimate.median);
         if a == b { 1.0 } else { b / a }
     }
 
@@ -349,7 +360,7 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     let samples =
         COMPARED.iter().map(|figure| (*figure, a.samples(figure.key), b.samples(figure.key)));
     let is_informative = |(_, a, b): &(Figure, Vec<f64>, Vec<f64>)| {
-        !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|it| *it != 0.0)
+        !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|sample| *sample != 0.0)
     };
     let samples: Vec<_> = samples.filter(is_informative).collect();
     let zones = [a, b].map(Subject::by_zone);
@@ -357,7 +368,7 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     let differences =
         statistics::compare(&Vec::from_iter(aligned.iter().map(|[a, b]| (&a[..], &b[..]))));
     let change = |((figure, a, b), difference): (&(Figure, Vec<f64>, Vec<f64>), Difference)| {
-        let estimates = [a, b].map(|it| Estimate::of(it).expect("there are samples"));
+        let estimates = [a, b].map(|samples| Estimate::of(samples).expect("there are samples"));
         Change { figure: *figure, estimates, difference }
     };
     samples.iter().zip(differences).map(change).collect()

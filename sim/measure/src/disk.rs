@@ -55,11 +55,12 @@ pub fn read(text: &str) -> Result<Syncs, String> {
         let nanos = three_digits(nanos);
         match percentiles.last() {
             Some((last, _)) if *last >= share => {}
-            last => percentiles.push((share, nanos.max(last.map_or(0, |it| it.1)))),
+            last => percentiles.push((share, nanos.max(last.map_or(0, |(_, previous)| *previous)))),
         }
     }
     let job = |name: &str| jobs.iter().flatten().find(|job| job["jobname"] == name);
-    let iops = job("iops").and_then(|job| job["write"]["iops"].as_f64()).filter(|it| *it >= 1.0);
+    let iops =
+        job("iops").and_then(|job| job["write"]["iops"].as_f64()).filter(|iops| *iops >= 1.0);
     let bandwidth = job("wal").zip(job("large")).and_then(bandwidth);
     Ok(Syncs { count, percentiles, bandwidth, iops: iops.map(three_digits) })
 }
@@ -73,7 +74,7 @@ fn three_digits(number: f64) -> u64 {
 /// whole megabytes. `None` if they did not, as on a file system in memory.
 fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
     let mean_ns = |job: &Value| job["sync"]["lat_ns"]["mean"].as_f64();
-    let transfer_ns = Some(mean_ns(large)? - mean_ns(small)?).filter(|it| *it > 0.0)?;
+    let transfer_ns = Some(mean_ns(large)? - mean_ns(small)?).filter(|nanos| *nanos > 0.0)?;
     let bytes = large["write"]["io_bytes"].as_f64()? / large["write"]["total_ios"].as_f64()?;
     Some(((bytes * 1e9 / transfer_ns) as u64 >> 20).max(1) << 20)
 }

@@ -24,7 +24,7 @@ impl Default for Latencies {
 impl FromIterator<u64> for Latencies {
     fn from_iter<I: IntoIterator<Item = u64>>(all: I) -> Latencies {
         let mut latencies = Latencies::default();
-        all.into_iter().for_each(|it| latencies.record(it));
+        all.into_iter().for_each(|nanos| latencies.record(nanos));
         latencies
     }
 }

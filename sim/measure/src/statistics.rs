@@ -61,7 +61,8 @@ pub enum Difference {
 pub fn compare(figures: &[(&[f64], &[f64])]) -> Vec<Difference> {
     let tests: Vec<(f64, bool)> = figures.iter().map(|(a, b)| rank_test(a, b)).collect();
     let undecided = |(a, b): &(&[f64], &[f64])| {
-        let orders: f64 = (1..=a.len()).map(|it| (b.len() + it) as f64 / it as f64).product();
+        let orders: f64 =
+            (1..=a.len()).map(|index| (b.len() + index) as f64 / index as f64).product();
         match 2.0 / orders > ALPHA / figures.len() as f64 {
             true => Difference::TooFewSamples,
             false => Difference::NotShown,
@@ -96,12 +97,13 @@ fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
         0 => 1.0,
         _ if all.len() <= EXACT_MAX => {
             let ways = subset_sums(&ranks, b.len());
-            let extreme = ways.iter().enumerate().filter(|it| it.0.abs_diff(expected) >= distance);
-            extreme.map(|it| it.1).sum::<f64>() / ways.iter().sum::<f64>()
+            let extreme =
+                ways.iter().enumerate().filter(|(total, _)| total.abs_diff(expected) >= distance);
+            extreme.map(|(_, count)| count).sum::<f64>() / ways.iter().sum::<f64>()
         }
         _ => {
             let count = all.len() as f64;
-            let squares: f64 = ranks.iter().map(|it| (*it as f64 - count - 1.0).powi(2)).sum();
+            let squares: f64 = ranks.iter().map(|rank| (*rank as f64 - count - 1.0).powi(2)).sum();
             let variance = (a.len() * b.len()) as f64 * squares / (count * (count - 1.0));
             // An upper bound of the normal distribution's tails, which is close where it matters.
             let z = distance as f64 / variance.sqrt();
@@ -158,7 +160,8 @@ mod tests {
             [of(0), of(1), of(5)],
             [None, Some(((1.0, 1.0), false)), Some(((1.0, 5.0), false))]
         );
-        let confident = [6, 10, 20, 2_000].map(|count| of(count).filter(|it| it.1).unwrap().0);
+        let confident =
+            [6, 10, 20, 2_000].map(|count| of(count).filter(|(_, count)| count).unwrap().0);
         assert_eq!(confident, [(1.0, 6.0), (2.0, 9.0), (6.0, 15.0), (956.0, 1_045.0)]);
     }
 

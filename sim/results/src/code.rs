@@ -73,7 +73,7 @@ impl CodeCoverage {
     /// All lines that have code.
     pub fn lines(&self) -> Lines<'_> {
         let mut all = Lines::new();
-        for (file, lines) in self.functions.values().flat_map(|it| &it.lines) {
+        for (file, lines) in self.functions.values().flat_map(|function| &function.lines) {
             lines.iter().for_each(|(line, was)| *all.entry((file, *line)).or_default() |= was);
         }
         all
@@ -82,12 +82,13 @@ impl CodeCoverage {
 
 /// The package of a file.
 pub fn package(file: &str) -> &str {
-    file.rsplit_once('/').map_or("", |it| it.0)
+    file.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// Whether a file is in `etcdserver`, `storage` or `lease`, and is no part of the v2 store or API.
 pub fn is_core(file: &str) -> bool {
-    let path = file.strip_prefix("go.etcd.io/etcd/").map(|it| it.trim_start_matches("server/v3/"));
-    let directory = path.and_then(|it| it.split('/').next());
-    directory.is_some_and(|it| CORE.contains(&it)) && !file.contains("/api/v2")
+    let path =
+        file.strip_prefix("go.etcd.io/etcd/").map(|path| path.trim_start_matches("server/v3/"));
+    let directory = path.and_then(|path| path.split('/').next());
+    directory.is_some_and(|name| CORE.contains(&name)) && !file.contains("/api/v2")
 }

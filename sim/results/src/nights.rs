@@ -333,16 +333,18 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
             history.is_red = reason.is_none() || history.lapse.is_some();
         }
     }
-    all.sort_by_key(|it| (!it.is_red, it.state, std::cmp::Reverse(it.failure.verdict), it.name));
+    all.sort_by_key(|history| {
+        (!history.is_red, history.state, std::cmp::Reverse(history.failure.verdict), history.name)
+    });
     all
 }
 
 /// The last night's verdict: that of its worst red failure, or of the harness.
 pub fn verdict(nights: &[Night]) -> Verdict {
-    let red = failure_histories(nights).into_iter().filter(|it| it.is_red);
+    let red = failure_histories(nights).into_iter().filter(|history| history.is_red);
     let faults = nights.last().into_iter().flat_map(Night::harness_faults);
-    let of_fault = |it| if it == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
-    let verdicts = red.map(|it| it.failure.verdict).chain(faults.map(of_fault));
+    let of_fault = |fault| if fault == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
+    let verdicts = red.map(|history| history.failure.verdict).chain(faults.map(of_fault));
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 
@@ -395,13 +397,14 @@ impl<'a> FailureHistory<'a> {
     fn lapse(&self, nights: &[Night]) -> Option<Lapse<'a>> {
         let of = |index: &usize| nights[*index].failures.get(self.name);
         let Some(shown) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
-        let mut returns =
-            (shown + 1..nights.len()).filter(|it| of(it).is_some() && of(&(it - 1)).is_none());
+        let mut returns = (shown + 1..nights.len())
+            .filter(|index| of(index).is_some() && of(&(index - 1)).is_none());
         if returns.any(|index| self.runs_missing(&nights[..index]) == Some(0)) {
             return Some(Lapse::Returned);
         }
         // The nights of version 0.2.0 have no values.
-        let has_values = |index: &usize| of(index).is_some_and(|it| !it.expectations.is_empty());
+        let has_values =
+            |index: &usize| of(index).is_some_and(|failure| !failure.expectations.is_empty());
         let index = (shown..nights.len()).find(has_values)?;
         let named = number_after(nights.last()?.reason(self.name)?, VALUE).unwrap_or(i64::MAX);
         let muted = &of(&index)?.expectations;

@@ -118,7 +118,7 @@ impl Unmet {
                     .execution
                     .performance
                     .iter()
-                    .filter(|it| deviation.what.ends_with(&it.measured));
+                    .filter(|result| deviation.what.ends_with(&result.measured));
                 let badness = limits.map(|limit| limit.badness).max().unwrap_or(0);
                 all.push(Unmet {
                     signature: finding.signature(),
@@ -149,7 +149,8 @@ impl DefectMet {
     /// The defects of a run's labels, each once.
     fn all(run: &RunRecord) -> Vec<DefectMet> {
         // A finding may have been accepted by another label, or expected.
-        let labels = run.labels.iter().filter(|it| it.is_accepted || !run.findings.is_empty());
+        let labels =
+            run.labels.iter().filter(|label| label.is_accepted || !run.findings.is_empty());
         let defects = labels.map(|label| DefectMet {
             is_accepted: label.is_accepted,
             name: label.defect.clone(),
@@ -186,8 +187,8 @@ pub fn why_not_failed(run: &RunRecord) -> Option<&'static str> {
 /// For each known defect that a run met, a line with the rules that it broke.
 pub fn defect_lines(run: &RunRecord) -> Vec<String> {
     let line = |defect: DefectMet| {
-        let labels = run.labels.iter().filter(|it| it.defect == defect.name);
-        let rules: BTreeSet<String> = labels.map(|it| it.finding.signature()).collect();
+        let labels = run.labels.iter().filter(|label| label.defect == defect.name);
+        let rules: BTreeSet<String> = labels.map(|label| label.finding.signature()).collect();
         format!("{defect} ({})", Vec::from_iter(rules).join(", "))
     };
     DefectMet::all(run).into_iter().map(line).collect()
@@ -243,7 +244,7 @@ impl RunSummary {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
             None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
-        let labels = run.labels.iter().filter(|it| Some(&it.finding) == run.primary());
+        let labels = run.labels.iter().filter(|label| Some(&label.finding) == run.primary());
         // Equal findings have a label each.
         explanation.extend(BTreeSet::from_iter(labels.map(|label| format!(" {label}"))));
         let goals = run.history.app_goals().into_iter();
@@ -272,7 +273,7 @@ impl RunSummary {
             unreached_apps: run.unreached_apps.clone(),
             last_output: run
                 .primary()
-                .map(|it| diagnosis::last_output(run, it))
+                .map(|finding| diagnosis::last_output(run, finding))
                 .unwrap_or_default(),
             warnings: run.warnings.clone(),
             trace_hash: run.trace_hash,
@@ -296,7 +297,7 @@ impl RunSummary {
             match name.as_str() {
                 "trace_hash" => {
                     all[name] =
-                        value.as_str().and_then(|it| u64::from_str_radix(it, 16).ok()).into();
+                        value.as_str().and_then(|hex| u64::from_str_radix(hex, 16).ok()).into();
                 }
                 "reason" | "sentence" => all["explanation"] = value,
                 _ => all[name] = value,
@@ -334,11 +335,15 @@ impl RunSummary {
     pub fn by_failure(&self) -> Vec<RunSummary> {
         let own = RunSummary { also: Vec::new(), ..self.clone() };
         let mut others = BTreeSet::from_iter(&self.also);
-        others
-            .extend(self.unmet.iter().map(|it| &it.signature).filter(|it| **it != self.signature));
+        others.extend(
+            self.unmet
+                .iter()
+                .map(|unmet| &unmet.signature)
+                .filter(|signature| **signature != self.signature),
+        );
         let others = others.into_iter().map(|signature| {
             let (verdict, explanation) =
-                match self.unmet.iter().find(|it| it.signature == *signature) {
+                match self.unmet.iter().find(|unmet| unmet.signature == *signature) {
                     Some(Unmet { what, .. }) => {
                         (Verdict::Unmet, format!("The scenario's expectation was not met: {what}."))
                     }
@@ -372,7 +377,11 @@ fn real_servers(run: &RunRecord) -> Vec<String> {
     if !run.evidence.servers.is_empty() {
         return run.evidence.servers.clone();
     }
-    run.environment.iter().flat_map(|it| &it.servers).map(ServerBinary::release).collect()
+    run.environment
+        .iter()
+        .flat_map(|environment| &environment.servers)
+        .map(ServerBinary::release)
+        .collect()
 }
 
 /// The version of etcd that simulated members act as, unless a scenario names another.
@@ -399,7 +408,8 @@ pub fn tested(run: &RunRecord) -> Vec<String> {
 
 /// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.
 pub fn signature(run: &RunRecord) -> String {
-    run.primary().map_or_else(|| run.signature.clone(), |it| diagnosis::signature(run, it))
+    run.primary()
+        .map_or_else(|| run.signature.clone(), |finding| diagnosis::signature(run, finding))
 }
 
 /// A run as one line of JSON.
@@ -461,7 +471,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         avoided: &run.avoided,
         verdict: run.verdict,
         signature: signature(run),
-        reason: Some(run.reason.clone()).filter(|it| !it.is_empty()),
+        reason: Some(run.reason.clone()).filter(|reason| !reason.is_empty()),
         sentence,
         also: also.unwrap_or_default(),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),

@@ -95,7 +95,7 @@ pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
     let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
     all.sort_by_key(|(_, runs)| Reverse(runs.len()));
     let (shown, rest) = all.split_at(all.len().min(REMARKS_MAX));
-    let is_left_out = |remark: &String| shown.iter().all(|(it, _)| *it != remark);
+    let is_left_out = |remark: &String| shown.iter().all(|(listed, _)| *listed != remark);
     let others = runs.iter().copied().filter(|run| run.remarks.iter().any(is_left_out));
     let more = format!("`detsim replay` shows {}", counted(rest.len(), "more remarks"));
     let shown = shown.iter().filter_map(|(remark, runs)| Counted::of((*remark).clone(), runs));
@@ -120,7 +120,8 @@ impl Tally {
             tally.avoided.extend(run.avoided.iter().cloned());
         }
         let defects = by_item(&runs, |run| run.defects.as_slice()).into_iter();
-        tally.defects = defects.filter_map(|(it, runs)| Counted::of(it.clone(), &runs)).collect();
+        tally.defects =
+            defects.filter_map(|(defect, runs)| Counted::of(defect.clone(), &runs)).collect();
         let scenarios = by_item(&runs, |run| std::slice::from_ref(&run.scenario));
         tally.remarks = scenarios.values().flat_map(|runs| remarks(runs)).collect();
         tally
@@ -139,7 +140,7 @@ impl Tally {
 
     /// Lines on the servers and their known defects.
     pub fn server_lines(&self) -> Vec<String> {
-        let servers = self.servers.iter().map(|it| format!("server: {it}"));
+        let servers = self.servers.iter().map(|server| format!("server: {server}"));
         let defects = self.defects.iter().map(ToString::to_string);
         servers.chain(defects).chain(precautions(&self.accepts, &self.avoided)).collect()
     }
@@ -147,7 +148,7 @@ impl Tally {
     /// All of it, in lines.
     pub fn lines(&self) -> Vec<String> {
         let counts = self.counts().map(|(name, count)| format!("{count} {name}")).join(", ");
-        let remarks = self.remarks.iter().map(|it| format!("remark: {it}"));
+        let remarks = self.remarks.iter().map(|remark| format!("remark: {remark}"));
         std::iter::once(counts).chain(self.server_lines()).chain(remarks).collect()
     }
 }
@@ -163,5 +164,8 @@ pub fn precautions<'a>(
     });
     let names = Vec::from_iter(explained).join(", ");
     let accepts = (!names.is_empty()).then(|| format!("accepting: {names}"));
-    accepts.into_iter().chain(avoided.into_iter().map(|it| format!("avoided: {it}"))).collect()
+    accepts
+        .into_iter()
+        .chain(avoided.into_iter().map(|request| format!("avoided: {request}")))
+        .collect()
 }

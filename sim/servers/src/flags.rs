@@ -123,7 +123,8 @@ impl Server {
             return Ok(flags);
         };
         let own = format!("3.{}", release.minor);
-        let other = flags.extract_if(.., |(name, _)| name == COMPAT).find(|(_, it)| *it != own);
+        let other =
+            flags.extract_if(.., |(name, _)| name == COMPAT).find(|(_, version)| *version != own);
         other.map_or(Ok(flags), |(_, other)| {
             Err(Unsupported(format!("run etcd {own} as version {other}")))
         })

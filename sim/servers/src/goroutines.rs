@@ -15,8 +15,8 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
         *counts.entry(stack).or_default() += 1;
     }
     let group = |((state, frames), count): ((String, Vec<Frame>), u64)| {
-        let (function, line) = frames.iter().find(|it| is_in_etcd(it)).unwrap_or(&frames[0]);
-        let place = [function, line].map(|it| it.rsplit('/').next().unwrap_or(it)).join(" ");
+        let (function, line) = frames.iter().find(|frame| is_in_etcd(frame)).unwrap_or(&frames[0]);
+        let place = [function, line].map(|path| path.rsplit('/').next().unwrap_or(path)).join(" ");
         Goroutines { host: host.to_owned(), count, state, frames, place }
     };
     let mut groups: Vec<Goroutines> = counts.into_iter().map(group).collect();
@@ -49,7 +49,7 @@ fn is_in_etcd((function, _): &Frame) -> bool {
 /// The state and the frames of a paragraph that begins like `7 [select, 2 minutes]:`.
 fn goroutine(paragraph: &str) -> Option<(String, Vec<Frame>)> {
     let lines: Vec<&str> =
-        paragraph.lines().take_while(|it| !it.starts_with("created by ")).collect();
+        paragraph.lines().take_while(|line| !line.starts_with("created by ")).collect();
     let state = lines.first()?.split(['[', ']', ',']).nth(1)?;
     let frame = |pair: &[&str]| {
         let function = pair[0].rsplit_once('(')?.0;

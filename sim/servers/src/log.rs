@@ -46,7 +46,10 @@ pub fn exit_reason(log: &str) -> String {
         let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
         // The runtime's own messages do not say what has failed.
         let package = panicking_package(&lines).filter(|_| message.starts_with("runtime error: "));
-        Some(package.map_or_else(|| message.to_owned(), |it| format!("{message}, in {it}")))
+        Some(
+            package
+                .map_or_else(|| message.to_owned(), |package| format!("{message}, in {package}")),
+        )
     };
     // etcd's job scheduler recovers from a panic, and logs it in a fatal line of its own.
     at_level(&["fatal", "panic"])
@@ -115,7 +118,7 @@ fn time_of_day(text: &str) -> Option<i64> {
     let end = clock
         .find(|character: char| !character.is_ascii_digit() && !matches!(character, ':' | '.'));
     let mut parts = clock[..end.unwrap_or(clock.len())].split(':');
-    let mut part = || parts.next()?.parse::<f64>().ok().filter(|it| *it < 61.0);
+    let mut part = || parts.next()?.parse::<f64>().ok().filter(|number| *number < 61.0);
     let seconds = part()? * 3_600.0 + part()? * 60.0 + part()?;
     Some((seconds * 1e9).round() as i64)
 }
@@ -132,7 +135,8 @@ pub fn transfer_change(line: &str) -> Option<i32> {
 /// The index of a leader's snapshot, if the line says that one has been applied.
 pub fn installed_snapshot(line: &str) -> Option<u64> {
     let event = line.contains("\"applied snapshot\"").then(|| parse(line))?;
-    let (_, index) = event.fields.iter().find(|it| it.0 == "incoming-leader-snapshot-index")?;
+    let (_, index) =
+        event.fields.iter().find(|(name, _)| name == "incoming-leader-snapshot-index")?;
     index.parse().ok()
 }
 
@@ -169,8 +173,9 @@ pub fn role(
     let (identity, role, leader) = match words[..] {
         [.., identity, "became", role] => match role {
             "follower" => {
-                let known = before.filter(|it| (it.role, it.term) == (RaftRole::Follower, term));
-                (id(identity)?, RaftRole::Follower, known.map_or(0, |it| it.leader))
+                let known =
+                    before.filter(|state| (state.role, state.term) == (RaftRole::Follower, term));
+                (id(identity)?, RaftRole::Follower, known.map_or(0, |state| state.leader))
             }
             "pre-candidate" => (id(identity)?, RaftRole::PreCandidate, 0),
             "candidate" => (id(identity)?, RaftRole::Candidate, 0),

@@ -17,7 +17,7 @@ const OFFICIAL: &str = "-official";
 /// Whether a text has the form of a release: `3.7`, `3.5.4` or `3.5.4-official`.
 pub fn is_release(text: &str) -> bool {
     let text = text.strip_suffix(OFFICIAL).unwrap_or(text);
-    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     matches!(text.split('.').count(), 2 | 3) && text.split('.').all(is_number)
 }
 
@@ -76,10 +76,12 @@ fn script(
 fn on_path(release: &str) -> Option<PathBuf> {
     let is_meant = |program: &PathBuf| {
         let found = Server::identify(program).ok().and_then(|server| server.release);
-        found.is_some_and(|it| it.to_string() == release || format!("3.{}", it.minor) == release)
+        found.is_some_and(|installed| {
+            installed.to_string() == release || format!("3.{}", installed.minor) == release
+        })
     };
     std::env::split_paths(&std::env::var_os("PATH")?)
-        .map(|it| it.join("etcd"))
+        .map(|directory| directory.join("etcd"))
         .find(is_meant)
-        .inspect(|it| eprintln!("using {}; other builds of it give other runs", it.display()))
+        .inspect(|path| eprintln!("using {}; other builds of it give other runs", path.display()))
 }

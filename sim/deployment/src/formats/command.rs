@@ -130,9 +130,10 @@ impl Reader<'_> {
                 RUNNING,
             );
         }
-        for flag in flags.iter_mut().filter(|it| !text.text.contains(&it.spelled()[1..])) {
-            let source = variables.iter().rfind(|it| it.value.contains(&flag.spelled()));
-            flag.place = source.map_or(&flag.place, |it| &it.place).clone();
+        for flag in flags.iter_mut().filter(|flag| !text.text.contains(&flag.spelled()[1..])) {
+            let source =
+                variables.iter().rfind(|variable| variable.value.contains(&flag.spelled()));
+            flag.place = source.map_or(&flag.place, |variable| &variable.place).clone();
         }
         // One that the command uses has done its work.
         variables.retain(|variable| {
@@ -199,7 +200,7 @@ impl Reader<'_> {
             return place.refuse(format!("the value of {name} is `{}`: {why}", setting.value));
         }
 
-        match member.given.iter_mut().find(|it| it.name == name) {
+        match member.given.iter_mut().find(|given| given.name == name) {
             Some(gates) if name == "feature-gates" => gates.value += &format!(",{}", setting.value),
             Some(earlier) => {
                 // An environment file is meant to override the defaults of its unit.
@@ -225,7 +226,8 @@ fn flags(
     let mut flags = Vec::new();
     let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
-        let (dashed, value) = word.split_once('=').map_or((&**word, None), |it| (it.0, Some(it.1)));
+        let (dashed, value) =
+            word.split_once('=').map_or((&**word, None), |(flag, value)| (flag, Some(value)));
         if let Some(what) = unknown_in(dashed) {
             unknown.push(what.to_owned());
             continue;
@@ -238,13 +240,13 @@ fn flags(
             text.find(if text.text.contains(given.as_str()) { given.trim() } else { dashed }, line);
         line = place.line;
         let is_name = name.starts_with(|character: char| character.is_ascii_lowercase())
-            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
         if !is_name || name == dashed {
             let hint = "a Boolean flag takes its value after `=`";
             let hint = if ["true", "false"].contains(&name) { hint } else { "it is no flag" };
             return place.refuse(format!("etcd would refuse the argument `{word}`: {hint}"));
         }
-        let takes_next = |next: &&String| match TABLE.iter().find(|it| it.name == name) {
+        let takes_next = |next: &&String| match TABLE.iter().find(|flag| flag.name == name) {
             Some(known) => known.kind != ValueKind::Bool,
             None => !next.starts_with('-'),
         };

@@ -49,19 +49,20 @@ fn of_service(service: &Value) -> Container {
         None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
     };
     let memory = strings(&service["tmpfs"]);
-    let memory = memory.map(|it| (it.split(':').take(1).collect(), Volume::Memory));
-    let others = ["secrets", "configs"].iter().flat_map(|it| items(&service[it]));
-    let others = others
-        .map(|it| it["target"].as_str().filter(|it| it.starts_with('/')).unwrap_or("/run/secrets"));
+    let memory = memory.map(|tmpfs| (tmpfs.split(':').take(1).collect(), Volume::Memory));
+    let others = ["secrets", "configs"].iter().flat_map(|key| items(&service[key]));
+    let others = others.map(|item| {
+        item["target"].as_str().filter(|target| target.starts_with('/')).unwrap_or("/run/secrets")
+    });
     let network = match &service["networks"] {
-        _ if service["network_mode"].as_str().is_some_and(|it| it != "bridge") => Network::Host,
+        _ if service["network_mode"].as_str().is_some_and(|mode| mode != "bridge") => Network::Host,
         Value::Object(named) => Network::Named(named.keys().cloned().collect()),
         Value::Null => Network::Named(vec!["default".to_owned()]),
         list => Network::Named(strings(list).collect()),
     };
     let mounts = items(&service["volumes"]).iter().map(mount).chain(memory);
     Container {
-        mounts: mounts.chain(others.map(|it| (it.to_owned(), Volume::Other))).collect(),
+        mounts: mounts.chain(others.map(|target| (target.to_owned(), Volume::Other))).collect(),
         root: if service["volumes_from"].is_null() { Volume::Scratch } else { Volume::Other },
         working_dir: service["working_dir"].as_str().unwrap_or("/").into(),
         network,
@@ -135,7 +136,8 @@ impl Reader<'_> {
                 self.note_unset(&place, unset);
                 // Compose names the container, in its first version with underscores.
                 let generated = ["-", "_"].map(|gap| [&project, name, "1"].join(gap));
-                let used = generated.into_iter().find(|it| service.to_string().contains(it));
+                let used =
+                    generated.into_iter().find(|candidate| service.to_string().contains(candidate));
                 if service["container_name"].is_null() {
                     service["container_name"] = used.into();
                 }
@@ -174,7 +176,8 @@ impl Reader<'_> {
         };
         let networks = || service["networks"].as_object().into_iter().flat_map(Map::values);
         let names = [&service["hostname"], &service["container_name"]].into_iter().flat_map(items);
-        let names = names.chain(networks().flat_map(|it| items(&it["aliases"]))).map(plain);
+        let names =
+            names.chain(networks().flat_map(|network| items(&network["aliases"]))).map(plain);
         if service["network_mode"] == "none" {
             let remedy = Remedy::new("Attach all members to one network.", []);
             self.reject(&text.at(line), "This container has no network.", remedy);
@@ -189,7 +192,7 @@ impl Reader<'_> {
             container: Some(container),
             hostname: service["hostname"].as_str().map(str::to_owned),
             addresses: networks()
-                .filter_map(|it| it["ipv4_address"].as_str()?.parse().ok())
+                .filter_map(|network| network["ipv4_address"].as_str()?.parse().ok())
                 .collect(),
             aliases: Some(names.chain([name.to_owned()]).collect()),
             ..member
@@ -220,9 +223,10 @@ impl Reader<'_> {
             }
         }
         let pairs: Vec<(String, Option<String>)> = match &service["environment"] {
-            Value::Object(map) => {
-                map.iter().map(|(name, it)| (name.clone(), items(it).first().map(plain))).collect()
-            }
+            Value::Object(map) => map
+                .iter()
+                .map(|(name, value)| (name.clone(), items(value).first().map(plain)))
+                .collect(),
             list => {
                 let split = |entry: String| {
                     entry
@@ -235,7 +239,7 @@ impl Reader<'_> {
         for (name, value) in pairs {
             // A variable that an anchor shares stands above the service.
             let place = Some(text.find(&name, line))
-                .filter(|it| it.line != line)
+                .filter(|found| found.line != line)
                 .unwrap_or(text.find(&name, 1));
             let value = value.or_else(|| lookup(known, &name));
             all.extend(value.map(|value| Setting::variable(place, &name, &value)));

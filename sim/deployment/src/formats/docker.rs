@@ -39,7 +39,9 @@ pub fn service_of(words: &[String]) -> Option<Value> {
                 service["read_only"] = true.into();
                 continue;
             }
-            name if SWITCHES.contains(&name) || name.chars().all(|it| "ditP".contains(it)) => {
+            name if SWITCHES.contains(&name)
+                || name.chars().all(|letter| "ditP".contains(letter)) =>
+            {
                 continue;
             }
             name => name.split_once('=').or_else(|| Some((name, words.next()?)))?,

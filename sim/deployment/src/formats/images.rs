@@ -25,8 +25,9 @@ impl Reader<'_> {
         let name = plain(&container["image"]);
         // Kubernetes numbers its builds of a release, as in `3.6.5-0`.
         let build = image(container).1.split_once('-').map(|(_, build)| build.parse::<u8>());
-        let is_plain = ["coreos/etcd", "etcd-development/etcd"].iter().any(|it| name.contains(it))
-            || build.is_some_and(|it| it.is_ok());
+        let is_plain =
+            ["coreos/etcd", "etcd-development/etcd"].iter().any(|official| name.contains(official))
+                || build.is_some_and(|number| number.is_ok());
         if !is_plain {
             let name = name.strip_suffix(&format!(":{}", image(container).1)).unwrap_or(&name);
             let what = format!("The image {name} may add a script, variables or volumes.");
@@ -82,7 +83,7 @@ pub fn is_etcd(container: &Value) -> bool {
 pub fn release(container: &Value) -> Option<String> {
     let version = image(container).1.trim_start_matches('v').split('-').next()?;
     let is_release =
-        version.starts_with("3.") && version.split('.').all(|it| it.parse::<u32>().is_ok());
+        version.starts_with("3.") && version.split('.').all(|part| part.parse::<u32>().is_ok());
     is_release.then(|| version.to_owned())
 }
 

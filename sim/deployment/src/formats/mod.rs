@@ -72,9 +72,9 @@ pub fn read_all(
     };
     let names = |owner: &Member, file: &str| {
         !is_same(&owner.place.file, file)
-            && owner.written().iter().any(|it| is_same(&it.place.file, file))
+            && owner.written().iter().any(|setting| is_same(&setting.place.file, file))
     };
-    let is_own = |member: &&Member| !members.iter().any(|it| names(it, &member.place.file));
+    let is_own = |member: &&Member| !members.iter().any(|owner| names(owner, &member.place.file));
     let mut members = Vec::from_iter(members.iter().filter(is_own).cloned());
     members.iter_mut().try_for_each(|member| reader.finish(member))?;
     found.members = members;
@@ -102,8 +102,9 @@ impl Reader<'_> {
         let mut objects = Vec::new();
         // A file that an earlier one has named, such as a drop-in or `.env`, has been read with
         // that.
-        let (first, rest): (Vec<_>, Vec<_>) =
-            paths.iter().partition(|path| path.extension().is_some_and(|it| it == "service"));
+        let (first, rest): (Vec<_>, Vec<_>) = paths
+            .iter()
+            .partition(|path| path.extension().is_some_and(|extension| extension == "service"));
         for path in first.into_iter().chain(rest) {
             if self.files.has_read(path) {
                 continue;
@@ -194,8 +195,8 @@ impl Reader<'_> {
         };
         let on_disk = locate(self.files, member, &named).map(|path| self.files.read(&path));
         let Some(text) = self.mounted.get(&named).cloned().map(Ok).or(on_disk).transpose()? else {
-            let flag = member.given.iter().find(|it| it.flag() == CONFIG_FILE);
-            return flag.map_or(&member.place, |it| &it.place).refuse(not_found(&named));
+            let flag = member.given.iter().find(|setting| setting.flag() == CONFIG_FILE);
+            return flag.map_or(&member.place, |setting| &setting.place).refuse(not_found(&named));
         };
         member.file = Some((text.clone(), map_of(&text)?));
         Ok(())
@@ -291,7 +292,7 @@ impl Reader<'_> {
     ) {
         let settings = BTreeSet::from_iter(settings);
         let keys = Vec::from_iter(BTreeSet::from_iter(settings.iter().map(|(key, _)| *key)));
-        let has_user = keys.iter().any(|it| ["User", "user", "securityContext"].contains(it));
+        let has_user = keys.iter().any(|key| ["User", "user", "securityContext"].contains(key));
         let check = match has_user {
             true => "Try them on one member, and check with `ls -l` that its user owns its files.",
             false => "Try them on one member.",
@@ -336,9 +337,9 @@ fn not_found(named: &str) -> String {
 /// The file that a member sees at a path.
 pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     let owner = Path::new(&member.place.file);
-    match member.container.as_ref().and_then(|it| it.source_of(named)) {
+    match member.container.as_ref().and_then(|container| container.source_of(named)) {
         Some(path) if path.is_relative() => {
-            Some(owner.parent()?.join(path)).filter(|it| it.is_file())
+            Some(owner.parent()?.join(path)).filter(|file| file.is_file())
         }
         Some(path) => files.find(owner, path.to_str()?),
         None => files.find(owner, named),

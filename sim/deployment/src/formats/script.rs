@@ -31,7 +31,7 @@ impl Scope {
     fn assign(&mut self, text: &Text, line: usize, command: &Command, words: &[String]) -> bool {
         let exports = words.first().is_some_and(|word| word == "export");
         let is_declared =
-            exports || words.first().is_some_and(|it| ["local", "readonly"].contains(&&**it));
+            exports || words.first().is_some_and(|first| ["local", "readonly"].contains(&&**first));
         self.exports_all |= words == ["set", "-a"];
         if !is_declared
             && !words.iter().all(|word| assignment(&word.replacen("+=", "=", 1)).is_some())
@@ -79,7 +79,7 @@ fn starts_etcd(words: &[String]) -> bool {
         .any(|word| ["--version", "--help", "grpc-proxy", "gateway"].contains(&&**word));
     !is_query
         && (words.first().is_some_and(|first| is_server(first))
-            || docker::service_of(words).is_some_and(|it| is_etcd(&it)))
+            || docker::service_of(words).is_some_and(|service| is_etcd(&service)))
 }
 
 /// Whether a script changes the membership or the data by itself.
@@ -88,7 +88,7 @@ pub fn manages_members(script: &str) -> bool {
     lines.any(|line| {
         ["member add", "member remove", "snapshot restore", "rm -r", "rm -fr"]
             .iter()
-            .any(|it| line.contains(it))
+            .any(|command| line.contains(command))
     })
 }
 

@@ -80,7 +80,7 @@ fn split(text: &str) -> (&str, &str, &str) {
     let length = match marker.filter(|marker| !marker.starts_with('<')) {
         Some(marker) => rest.find(marker.trim_matches(['-', '"', '\'', '\\'])),
         None if rest.starts_with('#') => rest.find('\n'),
-        None => rest.find(|it| !"\n;&| \t".contains(it)),
+        None => rest.find(|letter| !"\n;&| \t".contains(letter)),
     };
     let (operator, rest) = rest.split_at(length.unwrap_or(rest.len()));
     (command, operator.trim(), rest)

@@ -5,7 +5,7 @@ use crate::{Setting, Unreadable};
 
 /// The value of the last variable with a name.
 pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
-    variables.iter().rfind(|it| it.name == name).map(|it| it.value.clone())
+    variables.iter().rfind(|variable| variable.name == name).map(|variable| variable.value.clone())
 }
 
 /// Whether `text` refers to the variable as `$NAME`, `${NAME}` or `$(NAME)`.
@@ -82,15 +82,17 @@ pub fn expand(
     while let Some((before, after)) = rest.split_once('$') {
         expanded += before;
         let bare = split_name(after);
-        let braced = after.strip_prefix(open).and_then(|it| it.split_once(close));
-        let found = braced.or(Some(bare).filter(|it| syntax == Syntax::Shell && !it.0.is_empty()));
+        let braced = after.strip_prefix(open).and_then(|inner| inner.split_once(close));
+        let found =
+            braced.or(Some(bare).filter(|(name, _)| syntax == Syntax::Shell && !name.is_empty()));
         let Some((reference, after)) = found else {
             (expanded, rest) = (expanded + "$", after.strip_prefix('$').unwrap_or(after));
             continue;
         };
         let (name, more) =
             if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
-        let value = lookup(variables, name).filter(|it| !it.is_empty() || !more.starts_with(':'));
+        let value =
+            lookup(variables, name).filter(|value| !value.is_empty() || !more.starts_with(':'));
         let default = more.trim_start_matches(':').strip_prefix('-').map(str::to_owned);
         expanded += &value.or(default).unwrap_or_else(|| {
             unset.push(name.to_owned());

@@ -56,7 +56,7 @@ impl Deployment {
         }
         let Edit::Set { member, flag, value } = edit else { return true };
         let is_meant = |candidate: &&Member| candidate.name() == *member || flag == "name";
-        self.understood.iter().filter(is_meant).any(|it| it.has(flag, value))
+        self.understood.iter().filter(is_meant).any(|candidate| candidate.has(flag, value))
     }
 
     /// The texts with some edits, and the edits whose places were not found.
@@ -74,7 +74,7 @@ impl Deployment {
                         .understood
                         .iter()
                         .find(own)
-                        .filter(|it| done.insert((&it.place, flag)));
+                        .filter(|owner| done.insert((&owner.place, flag)));
                     let Some(member) = member else { continue };
                     self.splice_flag(member, flag, value, edits)
                 }
@@ -102,7 +102,7 @@ impl Deployment {
     fn span(&self, setting: &Setting) -> Option<Span<'_>> {
         let file = &setting.place.file;
         let is_generated =
-            self.understood.iter().any(|it| it.is_generated && it.place.file == *file);
+            self.understood.iter().any(|member| member.is_generated && member.place.file == *file);
         Span::find(self.texts.get(file).filter(|_| !is_generated)?, setting)
     }
 
@@ -116,8 +116,8 @@ impl Deployment {
         let is_shared = self.understood.iter().all(|other| all.contains(&other.edit(flag, value)));
         let value = url::replace(value, if is_shared { &[] } else { &member.references });
         let mut written = member.written();
-        written.retain(|it| (it.source == Source::Key) == member.file.is_some());
-        if let Some(setting) = written.iter().rfind(|it| it.flag() == flag) {
+        written.retain(|setting| (setting.source == Source::Key) == member.file.is_some());
+        if let Some(setting) = written.iter().rfind(|setting| setting.flag() == flag) {
             let span = self.span(setting)?;
             let splice = if value.is_empty() { span.remove() } else { span.set(flag, &value) };
             return Some((setting.place.file.clone(), splice));
@@ -131,9 +131,12 @@ impl Deployment {
                 && !setting.name.contains('.')
         };
         // A unit may be the vendor's, and its environment file is the operator's.
-        written.sort_by_key(|it| (it.place.file != member.place.file, it.place.line));
+        written
+            .sort_by_key(|setting| (setting.place.file != member.place.file, setting.place.line));
         let mut neighbours = written.iter().rev().filter(stays);
-        neighbours.find_map(|it| Some((it.place.file.clone(), self.span(it)?.add(flag, &value))))
+        neighbours.find_map(|setting| {
+            Some((setting.place.file.clone(), self.span(setting)?.add(flag, &value)))
+        })
     }
 
     fn splice_text(&self, edit: &Edit) -> Option<(String, Splice)> {
@@ -202,10 +205,10 @@ impl Member {
             Edit::Set { flag, value, .. } if value.is_empty() => self.remove(flag),
             Edit::Set { flag, value, .. } => self.set(flag, value),
             Edit::Remove(setting) if self.overridden.contains(setting) => {
-                self.overridden.retain(|it| it != setting)
+                self.overridden.retain(|given| given != setting)
             }
             Edit::Remove(Setting { source: Source::Key, name, .. }) => self.remove(name),
-            Edit::Remove(setting) => self.given.retain(|it| it.name != setting.name),
+            Edit::Remove(setting) => self.given.retain(|given| given.name != setting.name),
             Edit::KeepData => self.volatile = None,
             Edit::Replace { .. } | Edit::Insert { .. } => {}
         }

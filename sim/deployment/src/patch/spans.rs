@@ -62,7 +62,7 @@ impl<'a> Span<'a> {
         let [mut whole, name, value] =
             [found.get(0)?, found.get(1)?, found.get(2)?].map(|part| part.range());
         if let Some(quote) =
-            text[..whole.start].chars().next_back().filter(|it| "\"'".contains(*it))
+            text[..whole.start].chars().next_back().filter(|letter| "\"'".contains(*letter))
         {
             if text[name.end..value.start].starts_with(quote) {
                 whole.start -= 1;

@@ -49,66 +49,73 @@ const ALERTS: [Alert; 13] = [
         name: "etcdMembersDown",
         minutes: 20,
         query: "min(up) == 0 or max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
-        holds: |it, at| {
-            let failures = it.increases("etcd_network_peer_sent_failures_total", at, 2);
-            it.values("up", at).any(|up| up == 0.0) || failures.map(|it| it.1).sum::<f64>() > 1.2
+        holds: |series, at| {
+            let failures = series.increases("etcd_network_peer_sent_failures_total", at, 2);
+            series.values("up", at).any(|up| up == 0.0)
+                || failures.map(|(_, increase)| increase).sum::<f64>() > 1.2
         },
     },
     Alert {
         name: "etcdInsufficientMembers",
         minutes: 3,
         query: "2 * sum(up) <= count(up)",
-        holds: |it, at| {
-            2.0 * it.values("up", at).sum::<f64>() <= it.values("up", at).count() as f64
+        holds: |series, at| {
+            2.0 * series.values("up", at).sum::<f64>() <= series.values("up", at).count() as f64
         },
     },
     Alert {
         name: "etcdNoLeader",
         minutes: 1,
         query: "min(etcd_server_has_leader) == 0",
-        holds: |it, at| it.values("etcd_server_has_leader", at).any(|it| it == 0.0),
+        holds: |series, at| {
+            series.values("etcd_server_has_leader", at).any(|has_leader| has_leader == 0.0)
+        },
     },
     Alert {
         name: "etcdHighNumberOfLeaderChanges",
         minutes: 5,
         query: "max(etcd_server_leader_changes_seen_total - \
                 min_over_time(etcd_server_leader_changes_seen_total[15m])) >= 4",
-        holds: |it, at| {
-            it.increases("etcd_server_leader_changes_seen_total", at, 15).any(|it| it.1 >= 4.0)
+        holds: |series, at| {
+            series
+                .increases("etcd_server_leader_changes_seen_total", at, 15)
+                .any(|(_, increase)| increase >= 4.0)
         },
     },
     Alert {
         name: "etcdHighNumberOfFailedGRPCRequests",
         minutes: 5,
         query: "max(failed_calls) > 0.05",
-        holds: |it, at| failed_calls(it, at) > 0.05,
+        holds: |series, at| failed_calls(series, at) > 0.05,
     },
     Alert {
         name: "etcdHighNumberOfFailedGRPCRequests",
         minutes: 10,
         query: "max(failed_calls) > 0.01",
-        holds: |it, at| failed_calls(it, at) > 0.01,
+        holds: |series, at| failed_calls(series, at) > 0.01,
     },
     Alert {
         name: "etcdGRPCRequestsSlow",
         minutes: 10,
         query: "max(histogram_quantile(0.99, rate(grpc_server_handling_seconds_bucket\
                 {grpc_type='unary', grpc_method!='Defragment'}[5m])) > 0.15)",
-        holds: |it, at| it.slowest_p99("grpc_server_handling_seconds_bucket", at) > 0.15,
+        holds: |series, at| series.slowest_p99("grpc_server_handling_seconds_bucket", at) > 0.15,
     },
     Alert {
         name: "etcdMemberCommunicationSlow",
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_network_peer_round_trip_time_seconds_bucket[5m])) > 0.15)",
-        holds: |it, at| it.slowest_p99(series::ROUND_TRIPS, at) > 0.15,
+        holds: |series, at| series.slowest_p99(series::ROUND_TRIPS, at) > 0.15,
     },
     Alert {
         name: "etcdHighNumberOfFailedProposals",
         minutes: 15,
         query: "max(rate(etcd_server_proposals_failed_total[15m])) > 5",
-        holds: |it, at| {
-            it.increases("etcd_server_proposals_failed_total", at, 15).any(|it| it.1 > 5.0 * 900.0)
+        holds: |series, at| {
+            series
+                .increases("etcd_server_proposals_failed_total", at, 15)
+                .any(|(_, increase)| increase > 5.0 * 900.0)
         },
     },
     Alert {
@@ -116,24 +123,26 @@ const ALERTS: [Alert; 13] = [
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5)",
-        holds: |it, at| it.slowest_p99("etcd_disk_wal_fsync_duration_seconds_bucket", at) > 0.5,
+        holds: |series, at| {
+            series.slowest_p99("etcd_disk_wal_fsync_duration_seconds_bucket", at) > 0.5
+        },
     },
     Alert {
         name: "etcdHighCommitDurations",
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_disk_backend_commit_duration_seconds_bucket[5m])) > 0.25)",
-        holds: |it, at| {
-            it.slowest_p99("etcd_disk_backend_commit_duration_seconds_bucket", at) > 0.25
+        holds: |series, at| {
+            series.slowest_p99("etcd_disk_backend_commit_duration_seconds_bucket", at) > 0.25
         },
     },
     Alert {
         name: "etcdDatabaseQuotaLowSpace",
         minutes: 10,
         query: "max(etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.95",
-        holds: |it, at| {
-            let quotas = it.values("etcd_server_quota_backend_bytes", at);
-            it.values(SIZE, at).zip(quotas).any(|(size, quota)| size / quota > 0.95)
+        holds: |series, at| {
+            let quotas = series.values("etcd_server_quota_backend_bytes", at);
+            series.values(SIZE, at).zip(quotas).any(|(size, quota)| size / quota > 0.95)
         },
     },
     Alert {
@@ -141,9 +150,10 @@ const ALERTS: [Alert; 13] = [
         minutes: 10,
         query: "max((etcd_mvcc_db_total_size_in_use_in_bytes > 104857600) / \
                 etcd_mvcc_db_total_size_in_bytes < 0.5)",
-        holds: |it, at| {
-            let used = it.values("etcd_mvcc_db_total_size_in_use_in_bytes", at);
-            it.values(SIZE, at)
+        holds: |series, at| {
+            let used = series.values("etcd_mvcc_db_total_size_in_use_in_bytes", at);
+            series
+                .values(SIZE, at)
                 .zip(used)
                 .any(|(size, used)| used > 104_857_600.0 && used < size / 2.0)
         },
@@ -163,9 +173,9 @@ fn failed_calls(series: &Series, at: usize) -> f64 {
 
 /// Each alert once, at its earliest time, and in the order of those times.
 fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
-    fired.sort_by_key(|it| (it.name, it.at_seconds));
-    fired.dedup_by_key(|it| it.name);
-    fired.sort_by_key(|it| it.at_seconds);
+    fired.sort_by_key(|alert| (alert.name, alert.at_seconds));
+    fired.dedup_by_key(|alert| alert.name);
+    fired.sort_by_key(|alert| alert.at_seconds);
     fired
 }
 
@@ -226,7 +236,7 @@ pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
         return printed.contains("SUCCESS").then(Vec::new);
     };
     let fired = got.split("alertname=\"").skip(1).map(|sample| {
-        let name = ALERTS.iter().find(|it| sample.split('"').next() == Some(it.name))?.name;
+        let name = ALERTS.iter().find(|alert| sample.split('"').next() == Some(alert.name))?.name;
         let seconds =
             sample.split_once('}')?.1.split([',', '\n']).next()?.trim().parse::<f64>().ok()?;
         Some(Fired { name, at_seconds: series.begins_seconds + seconds as u64 })

@@ -40,8 +40,8 @@ pub(super) struct Name {
 impl Name {
     /// The value of a label; empty if it has none.
     pub fn label(&self, label: &str) -> &str {
-        let mut labels = split_series(&self.text).1.filter_map(|it| it.split_once('='));
-        labels.find(|it| it.0 == label).map_or("", |it| it.1)
+        let mut labels = split_series(&self.text).1.filter_map(|pair| pair.split_once('='));
+        labels.find(|(name, _)| *name == label).map_or("", |(_, value)| value)
     }
 }
 
@@ -59,7 +59,7 @@ type Scrape<'a> = (u64, Option<&'a Metrics>);
 fn value(metrics: &Metrics, series: &str) -> f64 {
     // `Metrics` leaves out the series of gRPC that are zero.
     let tables = [&metrics.counters, &metrics.gauges, &metrics.buckets];
-    tables.iter().find_map(|it| it.get(series)).map_or(0.0, |it| *it as f64)
+    tables.iter().find_map(|table| table.get(series)).map_or(0.0, |sample| *sample as f64)
 }
 
 /// By how much a series goes on growing in each second after its last scrape.
@@ -91,25 +91,29 @@ impl Series {
             }
         }
         let scrapes = || members.values().flatten();
-        let begins = scrapes().filter(|it| it.1.is_some()).map(|it| it.0).min()?;
-        let lasts = ((scrapes().map(|it| it.0).max()? - begins) / SECOND) as usize + LATER_SECONDS;
-        let times = || (0..=lasts).step_by(STEP_SECONDS).map(|it| begins + it as u64 * SECOND);
+        let begins = scrapes().filter(|(_, metrics)| metrics.is_some()).map(|(at, _)| *at).min()?;
+        let lasts =
+            ((scrapes().map(|(at, _)| *at).max()? - begins) / SECOND) as usize + LATER_SECONDS;
+        let times =
+            || (0..=lasts).step_by(STEP_SECONDS).map(|seconds| begins + seconds as u64 * SECOND);
         let mut all = Vec::new();
         for (member, scrapes) in &members {
-            let latest =
-                |at: u64| scrapes[scrapes.partition_point(|it| it.0 <= at).saturating_sub(1)];
+            let latest = |at: u64| {
+                scrapes[scrapes.partition_point(|(scraped, _)| *scraped <= at).saturating_sub(1)]
+            };
             let name = |text: &str| Name { member: *member, text: text.to_owned() };
             all.push((
                 name("up"),
                 times().map(|at| Some(latest(at).1.iter().count() as f64)).collect(),
             ));
-            let successful = || scrapes.iter().filter_map(|it| it.1);
-            let plain = successful().flat_map(|it| it.counters.keys().chain(it.gauges.keys()));
-            let plain = plain.filter(|it| READ.contains(&split_series(it).0));
+            let successful = || scrapes.iter().filter_map(|(_, metrics)| *metrics);
+            let plain = successful()
+                .flat_map(|metrics| metrics.counters.keys().chain(metrics.gauges.keys()));
+            let plain = plain.filter(|series| READ.contains(&split_series(series).0));
             let (ends, last) = latest(u64::MAX);
-            for series in
-                BTreeSet::from_iter(plain.chain(successful().flat_map(|it| it.buckets.keys())))
-            {
+            for series in BTreeSet::from_iter(
+                plain.chain(successful().flat_map(|metrics| metrics.buckets.keys())),
+            ) {
                 let grows = last.map_or(0.0, |last| growth(scrapes, last, series));
                 let sample = |at: u64| {
                     let later = at.saturating_sub(ends) as f64 / SECOND as f64;
@@ -169,8 +173,8 @@ impl Series {
         }
         let p99 = |mut buckets: Vec<(f64, f64)>| {
             buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
-            let rank = 0.99 * buckets.last().filter(|it| it.1 > 0.0)?.1;
-            let within = buckets.iter().position(|it| it.1 >= rank)?;
+            let rank = 0.99 * buckets.last().filter(|(_, count)| *count > 0.0)?.1;
+            let within = buckets.iter().position(|(_, count)| *count >= rank)?;
             let (lower, below) = within.checked_sub(1).map_or((0.0, 0.0), |at| buckets[at]);
             let (upper, count) = buckets[within];
             let part = (rank - below) / (count - below);
@@ -183,11 +187,12 @@ impl Series {
     pub(super) fn for_promtool(&self) -> impl Iterator<Item = (String, String)> {
         self.all.iter().map(|(name, samples)| {
             let (metric, labels) = split_series(&name.text);
-            let labels = labels.filter_map(|it| it.split_once('='));
+            let labels = labels.filter_map(|pair| pair.split_once('='));
             let labels: String =
                 labels.map(|(label, value)| format!(", {label}={value:?}")).collect();
-            let samples =
-                samples.iter().map(|it| it.map_or("stale".to_owned(), |it| format!("{it:.3}")));
+            let samples = samples
+                .iter()
+                .map(|sample| sample.map_or("stale".to_owned(), |value| format!("{value:.3}")));
             (
                 format!("{metric}{{instance='{}'{labels}}}", name.member),
                 Vec::from_iter(samples).join(" "),

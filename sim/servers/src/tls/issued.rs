@@ -42,22 +42,22 @@ pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
 }
 
 fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<dyn Error>> {
-    let mut it = CertificateParams::new(of.names.clone())?;
-    it.distinguished_name = DistinguishedName::new();
-    it.distinguished_name.push(DnType::OrganizationName, "detsim");
+    let mut parameters = CertificateParams::new(of.names.clone())?;
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.distinguished_name.push(DnType::OrganizationName, "detsim");
     if !of.common_name.is_empty() {
-        it.distinguished_name.push(DnType::CommonName, &of.common_name);
+        parameters.distinguished_name.push(DnType::CommonName, &of.common_name);
     }
-    it.not_before = OffsetDateTime::from_unix_timestamp(began_s + of.valid.0)?;
-    it.not_after = OffsetDateTime::from_unix_timestamp(began_s + of.valid.1)?;
+    parameters.not_before = OffsetDateTime::from_unix_timestamp(began_s + of.valid.0)?;
+    parameters.not_after = OffsetDateTime::from_unix_timestamp(began_s + of.valid.1)?;
     if of.issuer.is_none() {
-        it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     }
-    it.extended_key_usages.extend(of.usages.iter().map(|usage| match usage.as_str() {
+    parameters.extended_key_usages.extend(of.usages.iter().map(|usage| match usage.as_str() {
         "server" => ExtendedKeyUsagePurpose::ServerAuth,
         _ => ExtendedKeyUsagePurpose::ClientAuth,
     }));
-    Ok(it)
+    Ok(parameters)
 }
 
 /// What a scenario has given its clients, as PEM.

@@ -34,10 +34,10 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
     let mut config = match &files.identity {
         Some((cert, key)) => {
             let wrong = |what: &dyn std::fmt::Display| format!("--key: {}: {what}", key.display());
-            let key = PrivateKeyDer::from_pem_file(key).map_err(|it| wrong(&it))?;
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
             builder
                 .with_client_auth_cert(certificates("--cert", cert)?, key)
-                .map_err(|it| wrong(&it))?
+                .map_err(|error| wrong(&error))?
         }
         None => builder.with_no_client_auth(),
     };

@@ -26,11 +26,13 @@ const REPLICAS_MAX: u64 = 9;
 impl Reader<'_> {
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
-        let has_controller = all.iter().any(|it| it.is("StatefulSet") || it.is("Deployment"));
+        let has_controller =
+            all.iter().any(|object| object.is("StatefulSet") || object.is("Deployment"));
         for owner in all.iter().filter(|object| WORKLOADS.iter().any(|kind| object.is(kind))) {
             let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
-            let container =
-                containers.filter(|it| is_etcd(it)).max_by_key(|it| it["name"] == "etcd");
+            let container = containers
+                .filter(|container| is_etcd(container))
+                .max_by_key(|container| container["name"] == "etcd");
             // A pod beside a controller is one of its own, or a client.
             let Some(container) = container.filter(|_| !(has_controller && owner.is("Pod"))) else {
                 continue;
@@ -55,10 +57,9 @@ impl Reader<'_> {
             let mut own =
                 pods.iter().map(|pod| self.pod(pod, replicas)).collect::<Result<Vec<_>, _>>()?;
             let listed = initial_cluster(&own);
-            for member in own
-                .iter_mut()
-                .filter(|it| it.origin("initial-cluster") == Origin::Assumed && !owner.is("Pod"))
-            {
+            for member in own.iter_mut().filter(|member| {
+                member.origin("initial-cluster") == Origin::Assumed && !owner.is("Pod")
+            }) {
                 member.set("initial-cluster", &listed);
             }
             self.check_replicas(&pods, &own);
@@ -98,8 +99,9 @@ impl Reader<'_> {
             self.read_config_file(&mut member)?;
         }
         self.mounted.clear();
-        let is_static =
-            pod.owner.is("Pod") && pod.all.iter().all(|it| it.is("Pod")) && pod.has_host_network();
+        let is_static = pod.owner.is("Pod")
+            && pod.all.iter().all(|object| object.is("Pod"))
+            && pod.has_host_network();
         member.launcher.kind = if is_static { LauncherKind::StaticPod } else { LauncherKind::Pod };
         member.launcher.restart = (pod.spec()["restartPolicy"] != "Never").then_some("always");
         member.launcher.stop_timeout =
@@ -111,9 +113,10 @@ impl Reader<'_> {
         if !pod.has_host_network() {
             (member.addresses, member.hostname) = (vec![pod.address], Some(pod.name.clone()));
             // A name without a dot resolves only if it is that of a Service.
-            let services = pod.all.iter().filter(|it| pod.is_selected_by(it)).map(Object::name);
+            let services =
+                pod.all.iter().filter(|object| pod.is_selected_by(object)).map(Object::name);
             let used = services.filter(|name| replicas == 1 || member.hosts().contains(name));
-            let has_services = pod.all.iter().any(|it| it.is("Service"));
+            let has_services = pod.all.iter().any(|object| object.is("Service"));
             let own = (replicas == 1).then(|| pod.name.clone());
             member.aliases = has_services
                 .then(|| own.into_iter().chain(used).chain(pod.subdomain_name()).collect());
@@ -122,7 +125,7 @@ impl Reader<'_> {
             let named = variables.iter().find(|variable| variable.value == pod.name);
             member.references = vec![(
                 pod.name.clone(),
-                named.map_or("${HOSTNAME}".to_owned(), |it| format!("$({})", it.name)),
+                named.map_or("${HOSTNAME}".to_owned(), |variable| format!("$({})", variable.name)),
             )];
         }
         self.check_pod(pod, &member);
@@ -136,7 +139,9 @@ impl Reader<'_> {
             if manages_members(&hooks)
                 || hooks.contains(".sh")
                 || key == "initContainers"
-                    && items(&pod.spec()[key]).iter().any(|it| it["command"].is_null())
+                    && items(&pod.spec()[key])
+                        .iter()
+                        .any(|container| container["command"].is_null())
             {
                 let what = format!("What {key} does to the data or the membership is not run.");
                 self.guess(&pod.owner.at(key), Topic::Starts, &what, WITHOUT_SCRIPT);

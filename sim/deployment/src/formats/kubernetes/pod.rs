@@ -38,7 +38,7 @@ impl Pod<'_> {
         let before = self.owner.text.text.split(".svc").filter_map(|text| text.rsplit('.').next());
         let in_url = before
             .take(self.owner.text.text.matches(".svc").count())
-            .find(|it| !it.contains(['$', ' ', '\n']));
+            .find(|name| !name.contains(['$', ' ', '\n']));
         self.owner.value["metadata"]["namespace"].as_str().or(in_url).unwrap_or("default")
     }
 
@@ -99,7 +99,7 @@ impl Pod<'_> {
         for source in items(&self.container["envFrom"]) {
             let (kind, reference) = source
                 .get("secretRef")
-                .map_or(("ConfigMap", &source["configMapRef"]), |it| ("Secret", it));
+                .map_or(("ConfigMap", &source["configMapRef"]), |secret| ("Secret", secret));
             let Some(object) = named(self.all, kind, &reference["name"]) else {
                 let name = plain(&reference["name"]);
                 let what = format!("The variables of the {kind} {name} are not known.");
@@ -112,7 +112,7 @@ impl Pod<'_> {
             };
             for (key, value) in ["data", "stringData"]
                 .iter()
-                .filter_map(|it| object.value[it].as_object())
+                .filter_map(|field| object.value[field].as_object())
                 .flatten()
             {
                 let name = format!("{}{key}", source["prefix"].as_str().unwrap_or_default());
@@ -203,15 +203,16 @@ impl Pod<'_> {
         Access::of(&self.describe(), root, |directory| {
             let (mount, volume) =
                 self.mounts().find(|(mount, _)| mount["mountPath"] == directory)?;
-            let is_read_only =
-                [mount, &volume["persistentVolumeClaim"]].iter().any(|it| it["readOnly"] == true);
+            let is_read_only = [mount, &volume["persistentVolumeClaim"]]
+                .iter()
+                .any(|object| object["readOnly"] == true);
             is_read_only.then(|| ("a read-only mount", self.owner.at("volumeMounts")))
         })
     }
 
     pub fn describe(&self) -> Container {
-        let mounts = self.mounts().map(|(mount, it)| {
-            let volume = match (it["hostPath"]["path"].as_str(), it.get("emptyDir")) {
+        let mounts = self.mounts().map(|(mount, spec)| {
+            let volume = match (spec["hostPath"]["path"].as_str(), spec.get("emptyDir")) {
                 (Some(path), _) => Volume::Host(path.into()),
                 (_, Some(empty)) if empty["medium"] == "Memory" => Volume::Memory,
                 (_, Some(_)) => Volume::Scratch,

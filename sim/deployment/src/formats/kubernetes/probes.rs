@@ -93,7 +93,10 @@ fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
     let flag = "listen-metrics-urls";
     let port = format!(":{}", url::port(dialed));
     let is_free = dialed.starts_with("http:")
-        && member.written().iter().all(|it| it.flag() == flag || !it.value.contains(&port));
+        && member
+            .written()
+            .iter()
+            .all(|setting| setting.flag() == flag || !setting.value.contains(&port));
     // Other clients may use the present URLs. A wildcard address would collide with them.
     let mut urls = if url::is_loopback(host) { member.list(flag) } else { Vec::new() };
     urls.push(url::with_host(dialed, host));
@@ -103,8 +106,9 @@ fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
 
 /// A probe of the client port, with its times.
 fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
-    let number =
-        |key: &str, default| probe[key].as_u64().filter(|it| *it > 0).unwrap_or(default).min(3_600);
+    let number = |key: &str, default| {
+        probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(3_600)
+    };
     Probe {
         place,
         is_command: false,

@@ -67,8 +67,9 @@ impl Directive {
 
 /// The directives of a key that count: an empty value resets its list.
 fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
-    let same = all.iter().rev().filter(|it| it.key == key);
-    let mut kept: Vec<&Directive> = same.take_while(|it| !it.value.is_empty()).collect();
+    let same = all.iter().rev().filter(|directive| directive.key == key);
+    let mut kept: Vec<&Directive> =
+        same.take_while(|directive| !directive.value.is_empty()).collect();
     kept.reverse();
     kept
 }
@@ -129,11 +130,14 @@ impl Reader<'_> {
         let expanded =
             |hook: &Directive| expand(&hook.value, Syntax::Systemd, &variables, &mut Vec::new());
         let hooks = HOOKS.into_iter().flat_map(of).map(expanded);
-        let tested = of("ExecStartPre").into_iter().map(expanded).filter_map(|it| tested(&it));
-        let conditions = all.iter().filter(|it| is_condition(&it.key)).map(|it| it.value.clone());
+        let tested = of("ExecStartPre").into_iter().map(expanded).filter_map(|hook| tested(&hook));
+        let conditions = all
+            .iter()
+            .filter(|directive| is_condition(&directive.key))
+            .map(|directive| directive.value.clone());
         Ok(Member {
             place: unit.at(0),
-            removed: hooks.flat_map(|it| removed(&it)).collect(),
+            removed: hooks.flat_map(|hook| removed(&hook)).collect(),
             required: tested.chain(conditions).collect(),
             ..member
         })
@@ -146,7 +150,7 @@ impl Reader<'_> {
                 || is_condition(key)
                 || sandboxing::is_read(key)
         };
-        let settings = all.iter().map(|it| (&*it.key, it.value.clone()));
+        let settings = all.iter().map(|directive| (&*directive.key, directive.value.clone()));
         self.note_unsimulated(&unit.at(0), settings.filter(|(key, _)| !is_read(key)));
     }
 
@@ -163,9 +167,11 @@ impl Reader<'_> {
     /// The `.conf` files of a unit, by name. Of two with the same name, one hides the other.
     fn drop_ins(&self, unit: &Path, name: &str) -> Vec<PathBuf> {
         let root = self.files.root_of(unit);
-        let system = root.iter().flat_map(|root| UNIT_DIRECTORIES.map(|it| root.join(it)));
+        let system =
+            root.iter().flat_map(|root| UNIT_DIRECTORIES.map(|directory| root.join(directory)));
         let directories = unit.parent().map(Path::to_owned).into_iter().chain(system);
-        let entries = directories.flat_map(|it| self.files.list(&it.join(format!("{name}.d"))));
+        let entries =
+            directories.flat_map(|directory| self.files.list(&directory.join(format!("{name}.d"))));
         let found = entries.map(|path| (path.file_name().map(ToOwned::to_owned), path));
         let is_used =
             |path: &PathBuf| path.extension() == Some("conf".as_ref()) && self.files.exists(path);
@@ -225,7 +231,9 @@ impl Reader<'_> {
         for word in start.words()? {
             match word.strip_prefix('$').filter(|name| assignment(&format!("{name}=")).is_some()) {
                 Some(name) => words.extend(
-                    lookup(variables, name).and_then(|it| shlex::split(&it)).unwrap_or_default(),
+                    lookup(variables, name)
+                        .and_then(|value| shlex::split(&value))
+                        .unwrap_or_default(),
                 ),
                 None => words.push(expand(&word, Syntax::Systemd, variables, &mut unset)),
             }
@@ -277,7 +285,7 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
 
 /// The policy of a unit, with this `ExecStart`.
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
-    let last = |keys: &[&str]| all.iter().rfind(|it| keys.contains(&&*it.key));
+    let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
         "0" | "infinity" => Some(Duration::from_secs(86_400)),
         span => time_span(span),
@@ -296,14 +304,14 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
         }),
         start_delay: all
             .iter()
-            .filter(|it| it.key == "ExecStartPre")
-            .filter_map(|it| time_span(it.value.split_once("sleep ")?.1))
+            .filter(|directive| directive.key == "ExecStartPre")
+            .filter_map(|directive| time_span(directive.value.split_once("sleep ")?.1))
             .sum(),
-        restart_delay: last(&["RestartSec"]).and_then(|it| time_span(&it.value)),
+        restart_delay: last(&["RestartSec"]).and_then(|directive| time_span(&directive.value)),
         exec_start: Some(start.place()),
         start_timeout: timeout("TimeoutStartSec"),
         stop_timeout: timeout("TimeoutStopSec"),
-        is_simple: last(&["Type"]).is_none_or(|it| it.value != "notify"),
+        is_simple: last(&["Type"]).is_none_or(|directive| directive.value != "notify"),
         ..Launcher::default()
     }
 }
@@ -318,7 +326,7 @@ fn time_span(text: &str) -> Option<Duration> {
 /// Whether a directive keeps a unit from starting unless a path exists. Source: systemd.unit(5).
 fn is_condition(key: &str) -> bool {
     let test = key.strip_prefix("Assert").or(key.strip_prefix("Condition"));
-    test.is_some_and(|it| it.starts_with("Path") || it == "DirectoryNotEmpty")
+    test.is_some_and(|kind| kind.starts_with("Path") || kind == "DirectoryNotEmpty")
 }
 
 /// The path whose existence a command requires, if that is all it does.
@@ -371,16 +379,18 @@ fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directiv
     }
     let parsed = Parse::<SystemdUnit>::parse_unit(&plain);
     if let Some(reason) = parsed.errors().first() {
-        let before =
-            parsed.positioned_errors().first().and_then(|it| plain.get(..it.range.start().into()));
-        return text.at(before.map_or(0, |it| it.matches('\n').count() + 1)).refuse(reason);
+        let before = parsed
+            .positioned_errors()
+            .first()
+            .and_then(|error| plain.get(..error.range.start().into()));
+        return text.at(before.map_or(0, |prefix| prefix.matches('\n').count() + 1)).refuse(reason);
     }
     let sections = Vec::from_iter(parsed.tree().sections());
     let entries = sections.iter().flat_map(|section| {
         let is_service = section.name().as_deref() == Some("Service");
         section
             .entries()
-            .filter(move |it| is_service || it.key().is_some_and(|it| is_condition(&it)))
+            .filter(move |entry| is_service || entry.key().is_some_and(|key| is_condition(&key)))
     });
     let entries = entries.map(|entry| Directive {
         text: text.clone(),

@@ -40,39 +40,43 @@ const READ_ONLY: [&str; 5] = [
 
 /// Whether this module reads a directive.
 pub fn is_read(key: &str) -> bool {
-    PROTECTING.iter().any(|it| it.0 == key)
-        || WRITABLE.iter().any(|it| it.0 == key)
+    PROTECTING.iter().any(|(name, ..)| *name == key)
+        || WRITABLE.iter().any(|(name, ..)| *name == key)
         || READ_ONLY.contains(&key)
         || ["WorkingDirectory", "PrivateNetwork", "RestrictAddressFamilies"].contains(&key)
 }
 
 fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {
-    listed(all, key).pop().filter(|it| values.contains(&&*it.value))
+    listed(all, key).pop().filter(|directive| values.contains(&&*directive.value))
 }
 
 /// The directories of a list. An item may be optional (`-`), or be `SOURCE:DESTINATION`.
 fn directories(list: &Directive) -> impl Iterator<Item = &str> {
-    let items =
-        list.value.split_whitespace().map(|it| it.trim_matches('"').trim_start_matches(['-', '+']));
-    items.filter_map(|it| it.split(':').take(2).last())
+    let items = list
+        .value
+        .split_whitespace()
+        .map(|item| item.trim_matches('"').trim_start_matches(['-', '+']));
+    items.filter_map(|item| item.split(':').take(2).last())
 }
 
 /// Whether a directory of the list `key` is below one that is hidden, so that the list cannot open
 /// it.
 fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
-    let lists = READ_ONLY.iter().filter(|it| it.starts_with("Inaccessible"));
-    let mut hidden = lists.flat_map(|it| listed(all, it)).flat_map(directories);
+    let lists = READ_ONLY.iter().filter(|name| name.starts_with("Inaccessible"));
+    let mut hidden = lists.flat_map(|name| listed(all, name)).flat_map(directories);
     let tmpfs = set_to(all, "ProtectHome", &["tmpfs"]).filter(|_| key != "BindPaths");
     let hides_homes = set_to(all, "ProtectHome", YES).or(tmpfs).is_some();
-    hidden.any(|it| directory.starts_with(it))
-        || hides_homes && HOMES.iter().any(|it| directory.starts_with(it))
+    hidden.any(|parent| directory.starts_with(parent))
+        || hides_homes && HOMES.iter().any(|home| directory.starts_with(home))
 }
 
 pub(super) fn access(all: &[Directive]) -> Access {
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
-        let Some(it) = set_to(all, key, values) else { continue };
-        found.extend(protected.iter().map(|directory| (directory.into(), Some((key, it.place())))));
+        let Some(directive) = set_to(all, key, values) else { continue };
+        found.extend(
+            protected.iter().map(|directory| (directory.into(), Some((key, directive.place())))),
+        );
     }
     if set_to(all, "PrivateTmp", YES).or(set_to(all, "DynamicUser", YES)).is_some() {
         found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
@@ -80,7 +84,7 @@ pub(super) fn access(all: &[Directive]) -> Access {
     for (key, parent) in WRITABLE {
         let named = listed(all, key).into_iter().flat_map(directories);
         let named = named.map(|directory| Path::new(parent).join(directory));
-        found.extend(named.filter(|it| !is_hidden(all, key, it)).map(|it| (it, None)));
+        found.extend(named.filter(|path| !is_hidden(all, key, path)).map(|path| (path, None)));
     }
     for key in READ_ONLY {
         for list in listed(all, key) {

@@ -298,8 +298,7 @@ pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
 }
 
 /// What introduces the runs that were repeated to show a warning.
-pub const WARNINGS: &str =
-    "One run shows each warning. To fail a sweep for them, add `--fail-on warnings`.";
+pub const WARNINGS: &str = "For each kind of warning, one run is shown as an example. To fail a sweep for them, add `--fail-on warnings`.";
 
 /// The title of the notes that ask nothing of their reader.
 pub(crate) const LIMITS: &str = "What was left out";

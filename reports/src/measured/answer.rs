@@ -39,7 +39,7 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
         let longest = show(Unit::Time, outages.into_iter().fold(0.0, f64::max));
         sentences.push(match open {
             0 => format!("The longest outage lasted {longest}."),
-            _ => format!("In {}, an outage was not over at the end.", counted(open, "runs")),
+            _ => format!("In {}, an outage lasted until the run ended.", counted(open, "runs")),
         });
     }
     let [gets, writes] = ["get.p50_ns", "write.p50_ns"].map(|key| subject.median(key).map(rounded));
@@ -67,14 +67,15 @@ fn verdict(subject: &Subject) -> String {
             let how = if is_late { "did not keep up" } else { "failed requests" };
             format!("the cluster {how}, and served {rate} of {}", show(Unit::Rate, offered))
         }
-        (_, Some(limit)) => format!("it breaks the limit `{}`", limit.expectation),
+        (_, Some(limit)) => format!("the performance expectation `{}` failed", limit.expectation),
         _ if errors >= ERRORS_MAX => {
-            let held = if results.is_empty() { "" } else { ", but all limits hold" };
+            let held =
+                if results.is_empty() { "" } else { ", but all performance expectations were met" };
             return format!("{} of the requests failed{held}.", show(Unit::Share, errors));
         }
-        _ if achieved == 0.0 => return "This load has no rate.".to_owned(),
+        _ if achieved == 0.0 => return "No throughput was measured for this load.".to_owned(),
         _ if subject.is_closed_loop => {
-            return format!("These clients get {rate} from the cluster.");
+            return format!("The cluster served {rate} to clients that wait for each response.");
         }
         _ => return format!("The load holds: the cluster served {rate}."),
     };

@@ -138,8 +138,11 @@ impl Comparison {
         };
         let tolerance = show(Unit::Share, 100.0 * self.tolerance.unwrap_or(0.0));
         let sentences = [
-            sentence("B cannot be compared in", self.missing.clone()),
-            sentence("Only more seeds can tell whether B is worse in", self.possible_regressions()),
+            sentence("B lacks the baseline's figures for", self.missing.clone()),
+            sentence(
+                "More seeds are needed to decide whether B is worse in",
+                self.possible_regressions(),
+            ),
             sentence("B is better in", self.names(|change| change.is_worse() == Some(false))),
             sentence("B is worse in", self.names(|change| change.is_worse() == Some(true))),
             sentence(
@@ -152,7 +155,7 @@ impl Comparison {
                 "There are too few runs to show any difference: use 10 seeds on each side."
                     .to_owned()
             }
-            text if text.is_empty() => "No difference shown.".to_owned(),
+            text if text.is_empty() => "A and B show no significant difference.".to_owned(),
             text => text,
         }
     }
@@ -354,7 +357,7 @@ pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
         format: String,
         subjects: Vec<Subject>,
     }
-    let wrong = |why: String| format!("it was not written by `detsim bench --json`: {why}");
+    let wrong = |why: String| format!("the file was not written by `detsim bench --json`: {why}");
     let stored: Stored = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
     if stored.format != FORMAT {
         return Err(wrong(format!("its format is `{}`", stored.format)));
@@ -398,7 +401,7 @@ impl Report {
             (plots::of_requests(&self.subjects, Subject::title))
             section {
                 h2 { "Latency over time" }
-                p.rest { "Each line is the p99 latency of one seed, by when requests were due. Dashed lines are faults." }
+                p.rest { "Each line shows the p99 latency of one seed over time. Dashed lines mark faults." }
                 @for subject in &self.subjects {
                     h3 {
                         (subject.title())
@@ -485,7 +488,10 @@ mod tests {
         let unmet = Some(Verdict::Unmet);
         let undecided = Some(Verdict::Undecided);
         assert_eq!(verdicts, [None, None, None, unmet, undecided, undecided]);
-        assert_eq!(Comparison::of(then, &subject(1_001, 10)).conclusion(), "No difference shown.");
+        assert_eq!(
+            Comparison::of(then, &subject(1_001, 10)).conclusion(),
+            "A and B show no significant difference."
+        );
         assert!(read_baseline("{}").unwrap_err().contains("--json"));
     }
 }

@@ -104,7 +104,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
         };
         Some(format!(
             "The bottleneck is {resource}: the median write spends {share}% of its time there, and \
-             {waiting}% behind other requests. The most useful change is {change}."
+             {waiting}% queued behind other requests. The most useful change is {change}."
         ))
     })
 }
@@ -135,11 +135,14 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
                 continue;
             }
             Some(Saturation::Below(grows)) => {
-                format!("below the ramp: the backlog keeps growing even at {}", rate(grows))
+                format!(
+                    "below the ramp: the backlog of requests keeps growing even at {}",
+                    rate(grows)
+                )
             }
             Some(Saturation::Between(holds, grows)) => {
                 format!(
-                    "at {}, where the backlog keeps growing. {} holds",
+                    "at {}, where the backlog keeps growing. It sustains {}",
                     rate(grows),
                     rate(holds)
                 )
@@ -160,7 +163,7 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
 /// What limits a run at its saturation point.
 fn limit(run: &Run) -> String {
     let Some(all) = &run.utilizations else {
-        return "Which resource saturates is known only in a simulation.".to_owned();
+        return "Only a simulated run can show which resource saturates.".to_owned();
     };
     saturated(all).unwrap_or_else(|| {
         let busiest =
@@ -168,7 +171,7 @@ fn limit(run: &Run) -> String {
         let limit = match &run.usual_error {
             Some(error) => format!("Requests fail with `{error}`."),
             None => {
-                "The limit is the server's pipeline, whose stages wait for each other.".to_owned()
+                "No resource is saturated: the server is limited by its stages waiting for each other.".to_owned()
             }
         };
         limit + &busiest.unwrap_or_default()
@@ -192,7 +195,9 @@ fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
     let good =
         Vec::from_iter(means.iter().filter(|(mean, _)| *mean <= ALIKE * best).map(|zone| zone.1));
     if good.len() == means.len() {
-        return Some(format!("The mean {kind} differs by less than a tenth among these zones."));
+        return Some(format!(
+            "The leader's zone changes the mean {kind} latency by less than 10%."
+        ));
     }
     let [best, worst] = [best, worst].map(|mean| show(Unit::Time, mean));
     Some(format!(

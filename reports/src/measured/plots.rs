@@ -102,7 +102,7 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
     };
     html! { section {
         h2 { "Latency by percentile" }
-        p.rest { "The requests of all seeds count together. The axis of latency is logarithmic." }
+        p.rest { "Each curve pools the requests of all seeds. The latency axis is logarithmic." }
         @for (curves, heading) in kinds.map(|(kind, title)| (of_kind(kind), title)) {
             @if !curves.is_empty() { h3 { (heading) } (percentiles(&curves)) }
         }

@@ -15,8 +15,8 @@ use crate::render::table::{Cell, Table};
 
 /// What the cells of a table say besides a figure.
 const LEGEND: [&str; 3] = [
-    "±: how far the median's 95% interval reaches, or the rounds' range if there are fewer than six.",
-    "~: no difference shown. ?: too few rounds to show one; use --seeds 1..8.",
+    "± is the 95% confidence interval of the median, or the range if there are fewer than six rounds.",
+    "~ means no significant difference. ? means too few rounds to test for one: use --seeds 1..8.",
     "In a closed loop, clients wait for each answer, so its latencies hide stalls.",
 ];
 
@@ -181,7 +181,7 @@ impl Report {
             let achieved = load.estimate(server, &COMPARED[0]).median;
             let share = SERVED_PERCENT_MIN as f64 / 100.0;
             if load.offered.is_some_and(|offered| achieved < share * offered as f64) {
-                table.note("It did not keep up with the offered rate.");
+                table.note("This server did not keep up with the offered rate.");
             }
             if server > 0 {
                 let ratios =
@@ -275,7 +275,7 @@ impl Report {
                     h2 { "Summary" }
                     (self.summary(&ratios))
                     p.rest {
-                        "Medians of the rounds; ratios are to the first server. "
+                        "Figures are medians over the rounds. Ratios compare with the first server. "
                         "CPU time is summed over all members. " (LEGEND.join(" "))
                     }
                 }

@@ -25,8 +25,7 @@ const OBSERVED: &str = "observed_s";
 const COSTS: [&str; 2] = ["peer messages per request", "disk syncs per write, all members"];
 
 /// What the cells of a table may say besides a figure.
-const LEGEND: &str =
-    "none: no request to the other members stalled or failed. never: service did not resume.";
+const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and `never` that service did not resume.";
 
 /// A cluster's timing configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -196,8 +195,9 @@ impl Report {
                      had any."
                 )),
                 Some(true) => {
-                    let outage =
-                        show_outage(self.outage(setting).expect("it is a candidate").median);
+                    let outage = show_outage(
+                        self.outage(setting).expect("every candidate has an outage").median,
+                    );
                     advice.push(format!(
                         "Use {name}: it had {seen}, which shows less than one in {limit} with 95% \
                          confidence. After {}, its median write outage is {outage}.",
@@ -207,7 +207,7 @@ impl Report {
                 }
             }
         }
-        advice.push("No setting is recommended: none is shown to serve the load, to recover, and to have few enough elections.".to_owned());
+        advice.push("No setting is recommended: none was shown to sustain the load, recover from the fault, and have few enough spurious elections.".to_owned());
         advice
     }
 

@@ -86,7 +86,7 @@ impl Report<'_> {
                 (self.plot("Failures", &failed, &|count| count.to_string()))
             }
             @for test in self.tonight().measured.keys() {
-                h3 { "Performance of " (test_title(test)) ", as the median of each night" }
+                h3 { "Performance of " (test_title(test)) ": the median of each nightly run" }
                 div.figures { @for series in self.series(test) {
                     @let unit = series.figure.unit;
                     @let rate = if unit == Unit::Rate { " rate" } else { "" };
@@ -124,7 +124,7 @@ impl Report<'_> {
             p.rest { (name) ": " b { (tonight) } " tonight" }
             @if most > 0.0 { (plot.svg()) }
             @if unanswered > 0 { p.rest {
-                "In " (counted(unanswered, "nights")) ", too many requests got no answer to measure this."
+                "In " (counted(unanswered, "nightly runs")) ", too many requests got no answer to measure this."
             } }
         } }
     }

@@ -32,6 +32,6 @@ pub struct Report<'a> {
 
 impl<'a> Report<'a> {
     fn tonight(&self) -> &'a Night {
-        self.nights.last().expect("a report has a night")
+        self.nights.last().expect("a report has at least one nightly run")
     }
 }

@@ -34,11 +34,11 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
     let failure = history.failure;
     let mut text = match history.lapse {
         None => String::new(),
-        Some(Lapse::Unseen) => "Its mute is older than this failure, and does not count. ".into(),
-        Some(Lapse::Returned) => "Its mute ended when it was resolved. ".into(),
-        Some(Lapse::Further(statement)) => format!("Its mute does not cover `{statement}`. "),
+        Some(Lapse::Unseen) => "The line that mutes this failure was added before it first occurred, so it does not apply. ".into(),
+        Some(Lapse::Returned) => "This failure was resolved and has returned, so the line that muted it no longer applies. ".into(),
+        Some(Lapse::Further(statement)) => format!("This failure is muted, but `{statement}` now fails too, which the mute does not cover. "),
         Some(Lapse::Worse(statement)) => {
-            format!("`{statement}` now misses by much more than when it was muted. ")
+            format!("`{statement}` now measures a much worse value than when the failure was muted. ")
         }
     };
     text += &failure.explanation;
@@ -100,12 +100,12 @@ impl<'a> Report<'a> {
         let tonight = self.tonight();
         let runs = tonight.runs_of(&history.failure.test);
         let mut text = match history.state {
-            FailureStatus::New => "It was first seen tonight.".to_owned(),
-            _ => format!("It was first seen in night {}.", history.first),
+            FailureStatus::New => "This failure was first seen tonight.".to_owned(),
+            _ => format!("This failure was first seen in nightly run {}.", history.first),
         };
         text += &match history.failure.runs {
             0 if history.failure.html_report.is_none() => String::new(),
-            0 => " Tonight it showed only in a retry or a measurement.".to_owned(),
+            0 => " Tonight it occurred only in a retry or a measurement.".to_owned(),
             failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
         };
         if !history.failure.needs.is_empty() {
@@ -127,12 +127,16 @@ impl<'a> Report<'a> {
             _ => ("these failures no longer occur", "them until then, add these lines"),
         };
         let file = self.file;
-        Some((format!("Nights turn green when {failures}. To mute {these} to {file}:"), lines))
+        Some((
+            format!("The nightly run turns green when {failures}. To mute {these} to {file}:"),
+            lines,
+        ))
     }
 
     /// Sentences on the failures that have not occurred tonight, and on tests that came or went.
     pub(super) fn other_news(&self) -> Vec<String> {
-        let (tonight, earlier) = self.nights.split_last().expect("a report has a night");
+        let (tonight, earlier) =
+            self.nights.split_last().expect("a report has at least one nightly run");
         let before = failure_histories(earlier);
         let mut news = Vec::new();
         for now in failure_histories(self.nights) {
@@ -151,7 +155,7 @@ impl<'a> Report<'a> {
                 FailureStatus::Resolved if is_news => Some(format!("Resolved: {}", title(&now))),
                 FailureStatus::Untested if is_news => Some(format!("Not run: {}", title(&now))),
                 FailureStatus::Silent(runs) => Some(format!(
-                    "Not seen since night {}: {}. It counts as resolved after {}",
+                    "Not seen since nightly run {}: {}. It counts as resolved after {}",
                     now.last,
                     title(&now),
                     counted(runs, "more runs")
@@ -177,7 +181,7 @@ impl<'a> Report<'a> {
              outcomes of requests."
         );
         if !night.found_defect.is_empty() {
-            text += " The self-test found its planted defect.";
+            text += " The self-test found its planted bug.";
         }
         text
     }

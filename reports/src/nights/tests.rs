@@ -121,7 +121,7 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
         states(&nights[..2]),
         [("often", FailureStatus::Ongoing), ("once", silent), ("seldom", silent)]
     );
-    assert!(report(&nights[..2]).other_news()[0].starts_with("Not seen since night 1: once"));
+    assert!(report(&nights[..2]).other_news()[0].starts_with("Not seen since nightly run 1: once"));
     // A rate of 10 in 1000 is resolved after 300 clean runs; 1 in 1000 after 3000.
     let resolved = FailureStatus::Resolved;
     assert_eq!(

@@ -79,7 +79,7 @@ impl Cluster {
 
     pub(super) fn section(&self) -> Markup {
         html! { @if !self.members.is_empty() { section.scrolls {
-            h2 { "The cluster as it was understood" }
+            h2 { "The cluster as detsim read it from your files" }
             @for member in &self.members { details {
                 summary { (member.overview()) }
                 table.settings { @for setting in &member.settings { tr {

@@ -29,7 +29,7 @@ pub struct Report {
     pub rows: Vec<Row>,
     /// The same with the advised changes; none if those were not rehearsed.
     pub after: Vec<Row>,
-    /// The cluster as it was understood.
+    /// The cluster as detsim read it from your files.
     pub cluster: Cluster,
     /// How the change that the user has named went, if there is one.
     pub rollout: Option<Rollout>,
@@ -156,7 +156,11 @@ impl Patch {
         if self.rollout.is_some() && steps.is_empty() {
             return all;
         }
-        let others = if self.is_partial { " Change the other members' files alike." } else { "" };
+        let others = if self.is_partial {
+            " Make the same changes in the other members' files."
+        } else {
+            ""
+        };
         all.extend(
             self.command.iter().map(|command| format!("Apply the patch with `{command}`.{others}")),
         );
@@ -331,7 +335,9 @@ impl Report {
             None if worst >= Outcome::Warning => {
                 format!("detsim has found {}.{risk}", counted(self.decisions.len(), "problems"))
             }
-            None if worst == Outcome::Allowed => "No step has failed but those allowed.".to_owned(),
+            None if worst == Outcome::Allowed => {
+                "The only steps that failed are those that you allowed to fail.".to_owned()
+            }
             None if self.unseen.is_empty() => "Nothing needs to change.".to_owned(),
             None => "No step has failed, but detsim could not see everything.".to_owned(),
         }

@@ -43,7 +43,7 @@ pub fn script(sources: &[&'static str]) -> Markup {
 
 /// A `script` element with `data` as JSON, escaped so that it cannot close the element.
 pub fn embedded(id: &str, data: &impl Serialize) -> Markup {
-    let json = serde_json::to_string(data).expect("a view is plain data with text for keys");
+    let json = serde_json::to_string(data).expect("the data has only string keys");
     let json = replace_hidden(&json.replace('<', "\\u003c"), |code| format!("\\u{code:04x}"));
     html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
 }

@@ -45,7 +45,7 @@ function memberName(place) { return run.members[place] ?? "?"; }
 
 function clientName(number) { return run.client_names?.[number] ?? `${number}`; }
 
-// The member that an operation was sent to, after `word`; nothing if the history does not say.
+// Returns `word` and the member that an operation was sent to, or "" if the member is not known.
 function target(op, word) {
   const name = run.members[ops.member[op]];
   return name ? ` ${word} ${name}` : "";
@@ -53,7 +53,7 @@ function target(op, word) {
 
 function label(op) { return run.locations[op] ?? `#${op}`; }
 
-// A time as a number, and with its unit. A logical clock has none.
+// Formats a time without and with its unit. The times of a logical clock have no unit.
 function seconds(ns, digits = 6) { return run.is_timed ? (ns / 1e9).toFixed(digits) : `${Math.round(ns)}`; }
 function moment(ns, digits = 6) { return seconds(ns, digits) + (run.is_timed ? " s" : ""); }
 

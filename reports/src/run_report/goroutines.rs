@@ -22,7 +22,7 @@ pub fn section(run: &RunRecord) -> Markup {
     html! { @if !all.is_empty() { section id="goroutines" {
         div.bar {
             h2 { "Goroutines at the time of the finding" }
-            span.hint { "Those that wait for a lock or in a system call come first." }
+            span.hint { "Goroutines that wait for a lock or in a system call come first." }
         }
         @for stacks in all.chunk_by(|one, next| one.host == next.host) {
             @let (first, others) = stacks.split_at(FIRST.min(stacks.len()));

@@ -84,8 +84,8 @@ function striped(ground, line) {
   return stripes.get(name);
 }
 
-// Texts are collected and drawn last, so that none overprints another. One with a `ground` colour
-// has priority; the others take the room that is left. One that is `whole` is not moved or cut.
+// Labels are collected and drawn last, so that they do not overlap. A label with a `ground` colour
+// has priority over the others. A label that is `whole` is never moved or truncated.
 let texts = [];
 const TEXT_HEIGHT = 12;
 
@@ -93,7 +93,7 @@ function write(text, at, middle, room, colour, { weight = "", ground = null, who
   if (room >= 14) texts.push({ text, at, middle, room, colour, weight, ground, whole });
 }
 
-// The text, cut to the room in the current font; empty if too little is left.
+// Truncates a text to fit a width in the current font. The result is empty if too little fits.
 function shortened(text, room) {
   const wanted = paint.measureText(text).width;
   if (wanted <= room) return text;
@@ -204,7 +204,7 @@ function drawMembers() {
   for (const [at, place, version] of run.versions) drawTag(at, memberTop(place), version, colours.link);
 }
 
-// Draws what an application held, as a member's leadership is drawn.
+// Draws the locks and leaderships that an application held, in the style of a Raft leader's term.
 function drawTenures(place, top) {
   for (const [from, to, host, name] of run.tenures ?? []) {
     if (host !== place || to < state.from || from > state.to) continue;
@@ -295,7 +295,7 @@ function drawOperation(op, top, height, next) {
   }
   paint.globalAlpha = 1;
   if (right - left > 12 && ops.kind[op] !== "a") {
-    // Keeps it apart from the client's next operation.
+    // Separates the bar from that of the client's next operation.
     paint.fillStyle = colours.ground;
     paint.fillRect(right - 1, top, 1, height);
   }
@@ -354,7 +354,7 @@ function drawMark(op, top, height, end) {
   const text = `${label(op)} ${ops.call[op]}`;
   paint.font = `600 ${FONT}`;
   const wanted = Math.min(paint.measureText(text).width + 2, 260);
-  // Beside the bar: to the right, or to the left where the right is taken.
+  // The label goes to the right of the bar, or to its left if there is no room.
   const isRight = right + wanted + 8 < end || end < width;
   const room = Math.min(wanted, isRight ? end - right - 8 : left - labels - 12);
   const at = isRight ? right + 7 : left - room - 7;

@@ -1,5 +1,5 @@
 // The members' logs, beside the events. They follow the events' member filter, and scroll to the
-// time that the events show. A click on a line shows all of it, and its moment elsewhere.
+// time that the events show. Clicking a line expands it, and moves the other views to its time.
 
 function wireLogs() {
   const lines = JSON.parse(byId("logs-data").textContent);
@@ -22,7 +22,7 @@ function wireLogs() {
     row.addEventListener("click", () => choose(listed[at]));
   });
 
-  // The first of `rows` at or after a time, or else the last.
+  // Finds the first of `rows` at or after a time, or the last row if there is none.
   function from(rows, time) {
     const at = rows.findIndex((row) => row[0] >= time);
     return at < 0 ? rows.length - 1 : at;
@@ -45,7 +45,7 @@ function wireLogs() {
       element("span", "dim", fields));
     const half = (state.to - state.from) / 2;
     show(time - half, time + half);
-    // The events move to this line, and must not move it away in turn.
+    // The list of events scrolls to this line's time, which must not scroll the logs in turn.
     isFollowing = false;
     if (shown.length > 0) log.reveal(from(shown, time));
     setTimeout(() => { isFollowing = true; }, 200);
@@ -77,7 +77,7 @@ function wireLogs() {
   });
   filter();
   scrollTo(run.findings[state.finding]?.at ?? 0);
-  // The report's first view has scrolled the events, which must not take the logs off the finding.
+  // Loading the report scrolls the events. The logs must still open at the time of the finding.
   setTimeout(() => log.box.addEventListener("scroll", follow), 200);
 }
 

@@ -62,7 +62,7 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
                     "The logs are truncated: this report has " (grouped(rows.len() as u64)) " of "
                     (grouped(held + dropped)) " lines. "
                     @if (rows.len() as u64) < held {
-                        "Of a repeated message, the report keeps the first occurrence and those \
+                        "For a repeated message, the report keeps the first line and those \
                          nearest to the finding. "
                     }
                     @if dropped > 0 { "The " (grouped(dropped)) " oldest lines were not recorded." }

@@ -156,7 +156,7 @@ impl Figure {
     /// The linearization point of an operation on the path: on the lower edge of its box.
     fn point(&self, op: OpId) -> (usize, usize) {
         let bar = self.bars[&op];
-        (bar.point.expect("it is on the path"), top(bar.row) + BOX)
+        (bar.point.expect("each operation on the path has a point"), top(bar.row) + BOX)
     }
 
     fn svg(&self, run: &RunRecord) -> Markup {

@@ -15,7 +15,7 @@ class ScrollList {
     new ResizeObserver(() => this.draw()).observe(box);
   }
 
-  // Up and down walk through the rows, as if each was clicked.
+  // The up and down keys select the previous or next row, as a click would.
   walk(event) {
     const by = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (!by || this.length === 0) return;
@@ -32,7 +32,7 @@ class ScrollList {
     // Leftover rows far down the list would pin the scroll position.
     this.inner.replaceChildren();
     this.box.style.height = `${Math.min(Math.max(length, 4) * this.rowHeight + 2, 460)}px`;
-    // Browsers cap an element's height not far above this.
+    // Browsers limit an element's height to little more than this.
     this.inner.style.height = `${Math.min(length * this.rowHeight, 15e6)}px`;
     this.draw();
   }

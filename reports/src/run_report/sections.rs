@@ -205,7 +205,7 @@ fn what(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
         Severity::Crash if finding.checker == "app" => "an application exited unexpectedly",
         Severity::Liveness => "the cluster did not recover though it could have",
         Severity::Crash => "a member crashed unexpectedly",
-        Severity::Unmet => "an expectation of the scenario was not met",
+        Severity::Unmet => "an expectation of the scenario failed",
         Severity::Harness => "the harness failed, or the run was not deterministic",
     };
     let members: BTreeSet<MemberIndex> = finding.members.iter().copied().collect();
@@ -331,7 +331,7 @@ pub fn checks(run: &RunRecord) -> Markup {
         (obligations::section(rules.iter().map(|(rule, counts)| (rule.as_str(), *counts))))
         @if !waivers.is_empty() {
             details {
-                summary { "The event behind each waiver (" (waivers.len()) ")" }
+                summary { "The event that caused each exemption (" (waivers.len()) ")" }
                 ul { @for line in &waivers { li { (line) } } }
             }
         }

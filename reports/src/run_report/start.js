@@ -62,7 +62,7 @@ on("selection", () => showKeyOf(state.selected));
 const clients = [...new Set(ops.client)].sort((one, other) => one - other);
 fill(filters.client, clients.slice(0, 5000).map((it) => [it, `client ${clientName(it)}`]));
 fill(filters.member, run.members.map((name, place) => [place, name]).filter(([, name]) => name));
-// What an imported history does not record has no place on its report.
+// Hide the controls for data that an imported history does not have.
 filters.member.hidden = filters.member.length === 1;
 const lacks = { cluster: run.lives.length === 0, keys: !run.has_keys };
 for (const part of document.querySelectorAll("[data-needs]")) part.hidden = lacks[part.dataset.needs];
@@ -133,7 +133,7 @@ for (const box of document.querySelectorAll(".finding")) {
     showFinding(place);
   });
 }
-// The order ends at the right.
+// Scroll the figure of the longest order to its right end, where the blocked operation is.
 for (const figure of document.querySelectorAll(".order > .scrolls")) figure.scrollLeft = figure.scrollWidth;
 window.addEventListener("hashchange", follow);
 window.addEventListener("resize", fit);

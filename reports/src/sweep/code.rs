@@ -69,7 +69,8 @@ pub fn summary(code: &CodeCoverage) -> String {
         None => {}
     }
     for file in &code.unmatched {
-        let _ = writeln!(text, "  no measured code on the changed lines of {file}; try --base");
+        let _ =
+            writeln!(text, "  the changed lines of {file} contain no measured code; try --base");
     }
     text
 }

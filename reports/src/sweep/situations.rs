@@ -58,10 +58,10 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
             ]),
         }
     }
-    let mut notes = Vec::from_iter(
-        (!never.is_empty() && !table.is_empty())
-            .then(|| format!("They never met: {}.", never.join(", "))),
-    );
+    let mut notes =
+        Vec::from_iter((!never.is_empty() && !table.is_empty()).then(|| {
+            format!("The applications never met these situations: {}.", never.join(", "))
+        }));
     let scenarios = |is_hit: bool| {
         BTreeSet::from_iter(
             runs.iter()
@@ -85,7 +85,7 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
         if !names.is_empty() {
             let names = detsim_record::words::and(names);
             notes.push(format!(
-                "No fault reached {names} in any run of {scenario}, so that is untested."
+                "No fault reached {names} in any run of {scenario}, so its handling of faults is untested."
             ));
         }
     }

@@ -92,7 +92,7 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     if let Some(code) = results.code.as_ref().filter(|code| code.runs < results.runs.len() as u64) {
         let some = code.runs;
         let all = results.runs.len();
-        lines.push(format!("the line coverage is that of only {some} of the {all} runs"));
+        lines.push(format!("line coverage was measured in only {some} of the {all} runs"));
     }
     lines
 }
@@ -107,7 +107,10 @@ pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
         .filter(|(_, (reached, seeds))| *seeds >= SEEDS_MIN && reached * 2 < *seeds);
     let lines = weak.map(|(profile, (reached, seeds))| {
         let how = format!("in only {reached} of {seeds} seeds");
-        (profile.as_str(), format!("the profile {profile} reached its subject {how}"))
+        (
+            profile.as_str(),
+            format!("the profile {profile} reached the situation that it tests {how}"),
+        )
     });
     lines.collect()
 }

@@ -6,7 +6,7 @@ function filter() {
   const wanted = byName.value.trim().toLowerCase();
   let hidden = false;
   for (const row of rows) {
-    // A note goes with the row before it.
+    // A note is hidden or shown together with the row before it.
     if (!row.classList.contains("note")) {
       hidden = !row.cells[0].textContent.toLowerCase().includes(wanted)
         || onlyFailed.checked && row.classList.contains("all-passed");

@@ -18,7 +18,7 @@ const LISTENING: [&str; 5] = [
     "advertise-client-urls",
 ];
 
-const FOR_LOGS: &str = "detsim reads the log";
+const FOR_LOGS: &str = "detsim must be able to read the log";
 
 /// A flag, what a value of it becomes, and why. An empty value removes the flag.
 type Rule = (&'static str, fn(&str) -> Option<String>, &'static str);
@@ -41,10 +41,18 @@ const RULES: &[Rule] = &[
     (
         "auth-token",
         |value| value.starts_with("jwt").then(|| "simple".into()),
-        "its keys are not read",
+        "detsim does not read the keys for JWT",
     ),
-    ("client-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
-    ("peer-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
+    (
+        "client-crl-file",
+        |_| Some(String::new()),
+        "the list does not apply to detsim's stand-in certificates",
+    ),
+    (
+        "peer-crl-file",
+        |_| Some(String::new()),
+        "the list does not apply to detsim's stand-in certificates",
+    ),
     (
         "cipher-suites",
         |value| (!value.contains("ECDSA")).then(|| format!("{value},{SUITE}")),
@@ -166,7 +174,7 @@ fn free_address(deployment: &Deployment) -> Ipv4Addr {
     (first..)
         .map(Ipv4Addr::from_bits)
         .find(|address| !is_taken(address))
-        .expect("a cluster is small")
+        .expect("a cluster has few addresses")
 }
 
 fn replace_ipv6(deployment: &mut Deployment) {

@@ -138,13 +138,16 @@ fn parse(
             .filter(|(_, line)| line.starts_with("-----BEGIN"))
             .nth(all.len());
         let malformed = || {
-            text.at(begins.map_or(0, |(number, _)| number)).refuse("this is no X.509 certificate")
+            text.at(begins.map_or(0, |(number, _)| number))
+                .refuse("this PEM block is not a valid X.509 certificate")
         };
         all.push(described.map_or_else(malformed, Ok)?);
     }
     // What follows a private key is not read.
     if all.is_empty() && !has_key {
-        return text.at(0).refuse(format!("{flag} needs a certificate in PEM"));
+        return text.at(0).refuse(format!(
+            "{flag} names this file, but it contains no certificate in PEM format"
+        ));
     }
     Ok(all)
 }
@@ -269,7 +272,9 @@ pub fn assume_missing(deployment: &mut Deployment) {
     guesses.extend(members.iter().find_map(Member::reverse_lookup).filter(|_| members.len() > 1));
     if members.iter().any(|member| !member.in_use().is_empty()) && !assumed.is_empty() {
         let files = Vec::from_iter(assumed).join(", ");
-        let what = format!("These files were not found, and are assumed to fit: {files}.");
+        let what = format!(
+            "These certificate files were not found, and are assumed to be valid: {files}."
+        );
         let settled_by =
             "Put the certificates, without their keys, beside the configuration or below --root.";
         guesses.push(members[0].place.guess(Topic::Certificates, &what, settled_by));
@@ -307,8 +312,8 @@ impl Deployment {
     pub(crate) fn certificate_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let reissue = |file: &str| {
-            Remedy::new(format!("Issue {file} anew."), []).then(
-"Give it each name and address of its member's URLs, and the usages for a server and \
+            Remedy::new(format!("Issue a new certificate for {file}."), []).then(
+"Include each name and address of the member's URLs, and the usages for a server and \
                  a client. etcd reads a new certificate without a restart.")
         };
         let said = |what: &str| format!("This certificate {what}.");

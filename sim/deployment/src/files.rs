@@ -113,7 +113,7 @@ impl Files {
     pub fn read(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let text = self.read_public(path)?;
         if text.text.ends_with(KEY_BEGINS) {
-            let why = "a private key begins here, and detsim reads none: pass a copy without it";
+            let why = "a private key begins here, and detsim never reads keys: pass a copy without the key";
             return text.at(text.text.lines().count()).refuse(why);
         }
         Ok(text)
@@ -125,17 +125,19 @@ impl Files {
         self.read.push(path.to_owned());
         match self.texts.get(&text.at(0).file) {
             Some(known) => return Ok(Text { text: known.clone(), ..text }),
-            None if self.is_simulated => return text.at(0).refuse("it is not on the host"),
+            None if self.is_simulated => {
+                return text.at(0).refuse("this file does not exist on the host");
+            }
             None => {}
         }
         let read = std::fs::metadata(path).and_then(|metadata| match metadata.len() {
-            _ if !metadata.is_file() => {
-                Err(std::io::Error::other("it is not a regular file: save it to one"))
-            }
+            _ if !metadata.is_file() => Err(std::io::Error::other(
+                "this is not a regular file: save its content to a file, and pass that",
+            )),
             0..=SIZE_MAX => before_private_key(File::open(path)?),
-            _ => {
-                Err(std::io::Error::other("it is larger than 8 MB: pass only the part about etcd"))
-            }
+            _ => Err(std::io::Error::other(
+                "the file is larger than 8 MB: pass only the part about etcd",
+            )),
         });
         let bytes = read.or_else(|error| text.at(0).refuse(error.to_string()))?;
         text.text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();

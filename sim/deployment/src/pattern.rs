@@ -94,8 +94,7 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
         && url::has_routable_host(&first.peer_url());
     let guess = |what, settled_by| first.place.guess(Topic::EmptyDisk, what, settled_by);
     if has_joined {
-        let what =
-            "This node has joined its cluster. kubeadm gives the first node another manifest.";
+        let what = "This node joined an existing cluster, and kubeadm gives the first node a different manifest.";
         return Some(guess(what, "Pass the manifest of each control plane node."));
     }
     let what = "This file lists no other member, so the size of the cluster is not known.";
@@ -126,7 +125,8 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
     }
     let all = initial_cluster(members);
     members.iter_mut().for_each(|member| member.infer("initial-cluster", &all, Origin::Assumed));
-    let what = "No file lists the other members, so they are taken to be one cluster.";
+    let what =
+        "No file lists the other members, so detsim assumes that all members form one cluster.";
     guesses.push(members[0].place.guess(
         Topic::EmptyDisk,
         what,
@@ -147,7 +147,7 @@ fn name_hosts(deployment: &mut Deployment) {
             member.replace(&[(THIS_HOST.to_owned(), name.clone())], true);
             deployment
                 .changes
-                .push(format!("{}: The host is taken to be called {name}.", member.place));
+                .push(format!("{}: The host's name is assumed to be {name}.", member.place));
             member.hostname = Some(name);
         }
     }
@@ -201,7 +201,7 @@ fn derive(
     let is_beside = url::host(&own) == url::host(url);
     if !is_beside && !url::has_routable_host(&own) {
         return pattern.place.refuse(format!(
-            "its initial-cluster lists {name} at {url}, which cannot be derived from its own peer \
+            "initial-cluster lists {name} at {url}, which cannot be derived from this member's peer \
              URL {own}: pass a file for each member"
         ));
     }
@@ -242,7 +242,8 @@ fn derive(
         .zip(&pattern.certificates)
         .all(|(derived, given)| derived.names == given.names);
     let also = if has_same_names { "" } else { ", also in its certificates" };
-    let what = format!("The member {name} is derived from it, with {}{also}.", replaced.join(", "));
+    let what =
+        format!("The member {name} is derived from this file, with {}{also}.", replaced.join(", "));
     deployment.changes.push(format!("{}: {what}", pattern.place));
     deployment.members.push(member);
     Ok(())

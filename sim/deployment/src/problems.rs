@@ -213,7 +213,7 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
     let is_unreachable =
         member.listed().len() > 1 && url::has_routable_host(&own) && !serves(member, flag, &own);
     let remedy = Remedy::new(
-        "Set listen-peer-urls to where peers dial.",
+        "Set listen-peer-urls to the address that peers dial.",
         [member.edit(flag, &listener(member, &own))],
     );
     let what =
@@ -294,9 +294,9 @@ fn unwritable(member: &Member) -> Option<Problem> {
         let how = match member.container {
             Some(_) => "Mount a writable volume there.",
             None if *setting == "ProtectHome" || setting.starts_with("Inaccessible") => {
-                "Move it to a StateDirectory, or remove that directive."
+                "Move the directory to a StateDirectory, or remove that directive."
             }
-            None => "Name it in StateDirectory or ReadWritePaths, or move it.",
+            None => "List the directory in StateDirectory or ReadWritePaths, or move it.",
         };
         Some(place.reject(
             format!("etcd exits, because {setting} keeps it from writing to {}.", full.display()),
@@ -350,7 +350,9 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);
         return Some(
-            member.place_of(token).warn(format!("Its token differs from that of {name}."), remedy),
+            member
+                .place_of(token)
+                .warn(format!("This member's {token} differs from that of {name}."), remedy),
         );
     }
     if !member.joins() && !other.joins() && member.listed().len() > other.listed().len() {

@@ -47,7 +47,9 @@ pub fn read(text: &str) -> Result<Syncs, String> {
         None => of_metrics(text)?,
     };
     if count < SYNCS_MIN {
-        return Err(format!("it has only {count} syncs, and at least {SYNCS_MIN} are needed"));
+        return Err(format!(
+            "the file has only {count} syncs, and at least {SYNCS_MIN} are needed"
+        ));
     }
     let mut percentiles: Vec<(u32, u64)> = Vec::new();
     for (share, nanos) in points {
@@ -86,9 +88,11 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     let mut report = Value::Null;
     // With `--status-interval`, fio prints a report again and again. The last one is complete.
     for next in serde_json::Deserializer::from_str(json).into_iter() {
-        report = next.map_err(|error| format!("it is not valid JSON: {error}"))?;
+        report = next.map_err(|error| format!("the file is not valid JSON: {error}"))?;
     }
-    let jobs = report["jobs"].as_array().ok_or("it is JSON, but has no `jobs`, as fio's has")?;
+    let jobs = report["jobs"]
+        .as_array()
+        .ok_or("the file is JSON but has no `jobs`, so it is not fio's output")?;
     Ok(jobs.clone())
 }
 
@@ -104,14 +108,16 @@ fn of_fio(jobs: &[Value]) -> Result<Points, String> {
         );
     };
     let times = &job["sync"]["lat_ns"];
-    let missing = "it has no percentiles of syncs: run fio without `--clat_percentiles=0`";
+    let missing =
+        "fio's output has no percentiles of syncs: run fio without `--clat_percentiles=0`";
     let listed = times["percentile"].as_object().ok_or(missing)?.iter();
     let listed =
         listed.map(|(share, time)| Some((share.parse::<f64>().ok()? / 100.0, time.as_f64()?)));
     let ends =
         [(0.0, "min"), (1.0, "max")].map(|(share, name)| Some((share, times[name].as_f64()?)));
     let points: Option<Vec<(f64, f64)>> = listed.chain(ends).collect();
-    let mut points = points.ok_or("its `sync.lat_ns` has something other than numbers")?;
+    let mut points =
+        points.ok_or("`sync.lat_ns` in fio's output has a value that is not a number")?;
     points.sort_by(|one, other| one.0.total_cmp(&other.0));
     Ok((count(&job), points))
 }
@@ -130,10 +136,14 @@ fn of_metrics(metrics: &str) -> Result<Points, String> {
         samples("_bucket").filter_map(|(labels, count)| Some((bound(labels)? * 1e9, count)));
     let buckets: Vec<(f64, f64)> = buckets.collect();
     let (Some(&(_, all)), Some((_, seconds))) = (buckets.last(), samples("_sum").next()) else {
-        return Err(format!("it is neither fio's JSON nor a page of metrics with {HISTOGRAM}"));
+        return Err(format!(
+            "the file is neither fio's JSON nor a scrape of etcd's metrics with {HISTOGRAM}"
+        ));
     };
     if !buckets.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1) {
-        return Err(format!("it has {HISTOGRAM} more than once: scrape one member, once"));
+        return Err(format!(
+            "the file has {HISTOGRAM} more than once: pass a single scrape of one member"
+        ));
     }
     // Syncs are taken to be spread evenly within a bucket. The last bucket has no upper bound.
     let mut points = Vec::new();

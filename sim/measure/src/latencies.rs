@@ -17,7 +17,10 @@ pub struct Latencies {
 
 impl Default for Latencies {
     fn default() -> Latencies {
-        Latencies { served: Histogram::new(3).expect("it allows up to five digits"), unserved: 0 }
+        Latencies {
+            served: Histogram::new(3).expect("a histogram allows up to five digits"),
+            unserved: 0,
+        }
     }
 }
 

@@ -89,7 +89,8 @@ fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS]
 fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
     let backlog = counts(&served, period);
-    let median = |part: Range<usize>| Estimate::of(&backlog[part]).expect("it has counts").median;
+    let median =
+        |part: Range<usize>| Estimate::of(&backlog[part]).expect("the range is not empty").median;
     let all = backlog.len();
     median(all / 2..all) > (2.0 * median(all / 8..all / 4)).max(requests.len() as f64 / 20.0 + 1.0)
 }

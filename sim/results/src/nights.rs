@@ -176,7 +176,7 @@ pub const NOTHING_RAN: &str = "no scenario could run";
 
 /// The message for a night that missed its planted defect.
 pub const BLIND: &str =
-    "the harness failed its self-test: it did not find a deliberately planted defect";
+    "the harness failed its self-test: it did not find a deliberately planted bug";
 
 impl Night {
     /// The number of runs of a test.
@@ -378,7 +378,7 @@ impl<'a> FailureHistory<'a> {
     }
 
     fn state(&self, nights: &[Night]) -> FailureStatus {
-        let (tonight, earlier) = nights.split_last().expect("a failure has a night");
+        let (tonight, earlier) = nights.split_last().expect("a failure comes from a nightly run");
         match self.runs_missing(nights) {
             Some(0) => return FailureStatus::Resolved,
             Some(_) if tonight.runs_of(&self.failure.test) == 0 => return FailureStatus::Untested,

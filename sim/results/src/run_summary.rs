@@ -164,7 +164,7 @@ impl DefectMet {
 impl fmt::Display for DefectMet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = if self.is_accepted { "accepted" } else { "failed because of" };
-        write!(f, "{word} known defect {}: {}; ", self.name, self.what)?;
+        write!(f, "{word} known bug {}: {}; ", self.name, self.what)?;
         match &self.fixed_in {
             Some(release) => write!(f, "fixed in etcd {release}"),
             None => write!(f, "not fixed yet"),
@@ -345,7 +345,7 @@ impl RunSummary {
             let (verdict, explanation) =
                 match self.unmet.iter().find(|unmet| unmet.signature == *signature) {
                     Some(Unmet { what, .. }) => {
-                        (Verdict::Unmet, format!("The scenario's expectation was not met: {what}."))
+                        (Verdict::Unmet, format!("An expectation of the scenario failed: {what}."))
                     }
                     None => (
                         self.verdict,

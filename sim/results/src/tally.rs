@@ -159,7 +159,7 @@ pub fn precautions<'a>(
     avoided: impl IntoIterator<Item = &'a String>,
 ) -> Vec<String> {
     let explained = accepts.into_iter().map(|name| match name.as_str() {
-        "unfixed" => "unfixed (the known defects that no patch of this minor version fixes)",
+        "unfixed" => "unfixed (the known bugs that no patch release of this minor version fixes)",
         name => name,
     });
     let names = Vec::from_iter(explained).join(", ");

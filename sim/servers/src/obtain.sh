@@ -103,14 +103,14 @@ found() {
         if [ ! -x "$path" ] && is_version "$dir/${2%.*}/$1" "$2"; then path=$dir/${2%.*}/$1; fi
         [ -x "$path" ] || continue
         if [[ $dir == "$cache" && $2 != 3.4* ]] && ! is_pinned "$path" "$(patch_of "$2")"; then
-            say "$path was not built with the pinned settings, passing it over"
+            say "$path was not built with the pinned settings, so it is ignored"
             continue
         fi
         if is_version "$path" "$(patch_of "$2")"; then
             echo "$path"
             return 0
         fi
-        say "$path is not $1 $(patch_of "$2"), passing it over"
+        say "$path is not $1 $(patch_of "$2"), so it is ignored"
     done
     return 1
 }

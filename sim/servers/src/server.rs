@@ -43,8 +43,9 @@ impl Server {
         }
         let output = Command::new(&path).arg("--version").env_clear().output();
         let output = output.map_err(|error| ServerError::unusable(program, error))?;
-        let version = version_of(&String::from_utf8_lossy(&output.stdout))
-            .ok_or_else(|| ServerError::unusable(program, "it is neither etcd nor detcd"))?;
+        let version = version_of(&String::from_utf8_lossy(&output.stdout)).ok_or_else(|| {
+            ServerError::unusable(program, "this program is neither etcd nor detcd")
+        })?;
         let release = version.strip_prefix("etcd ").and_then(Release::parse);
         let server = Server {
             program: path.clone(),

@@ -55,7 +55,7 @@ pub fn status_arguments(file: &Path) -> Vec<String> {
 /// If it is not JSON.
 pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
     let printed: Value = serde_json::from_slice(stdout).map_err(|error| {
-        ServerError::Unusable(format!("the output of `snapshot status`: {error}"))
+        ServerError::Unusable(format!("cannot parse the output of `snapshot status`: {error}"))
     })?;
     let number = |name: &str| printed[name].as_u64().unwrap_or_default();
     Ok(BackupStatus {

@@ -290,7 +290,7 @@ fn a_known_defect_that_an_application_meets_is_named() {
     let etcd = etcdctl.with_file_name("etcd");
     let options = format!("--world sandbox --server etcd={}", etcd.display());
     let workdir = Workdir::new("known-to-apps");
-    assert_prints(&workdir, &scenario, &options, "failed because of known defect 22209");
+    assert_prints(&workdir, &scenario, &options, "failed because of known bug 22209");
     assert_prints(&workdir, &format!("option accept=22209\n{scenario}"), &options, " 1  accepted");
 }
 

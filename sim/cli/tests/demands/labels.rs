@@ -46,7 +46,7 @@ fn a_run_names_its_defect_and_the_release_with_the_fix() {
         assert_has(&json_line(&run, ""), &FACTS);
         for text in [story::render(&run, story::Detail::Brief), run_report::html(&run, "", None)] {
             assert_has(&text, &FACTS);
-            assert_has(&text, &[&format!("{word} known defect 20418")]);
+            assert_has(&text, &[&format!("{word} known bug 20418")]);
             assert!(!text.contains("No checker found"));
         }
     }

@@ -68,15 +68,15 @@ fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
 
     // The line mutes only that expectation, and no other in the same scenario.
     workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect count=2\ncheck"));
-    workdir.night(7, &["Its mute does not cover `get k; expect count=2`"]);
+    workdir.night(7, &["is muted, but `get k; expect count=2` now fails too"]);
 
     workdir.write("ci/bad.scenario", &FAILS.replace("check", "get k; expect value=w\ncheck"));
-    workdir.night(7, &["Its mute does not cover `get k; expect value=w # occurrence 2`"]);
+    workdir.night(7, &["is muted, but `get k; expect value=w # occurrence 2` now fails too"]);
 
     workdir.write("ci/bad.scenario", PASSES);
     workdir.night(0, &["Night 7: green, no failure", "Resolved: ", "no longer mutes anything"]);
     workdir.write("ci/bad.scenario", FAILS);
-    let printed = workdir.night(7, &["Night 8: red, 1 recurring failure", "Its mute ended"]);
+    let printed = workdir.night(7, &["Night 8: red, 1 recurring failure", "was resolved and has returned"]);
     let line = printed.lines().find(|line| line.contains("# seen in night 8")).unwrap();
     workdir.write("detsim-acknowledged.txt", line);
     workdir.night(0, &["Night 9: green, 1 muted failure"]);
@@ -111,7 +111,7 @@ fn a_failure_of_few_seeds_is_retried_until_it_is_fixed() {
     };
     let lucky = (100..).find(passes).unwrap();
     let lucky = format!("{lucky}..{lucky}");
-    night(&lucky, 7, &["Tonight it showed only in a retry"]);
+    night(&lucky, 7, &["Tonight it occurred only in a retry"]);
     // After this change, another alternative is wrong, so the seed that failed passes.
     workdir.write("rare.scenario", &PASSES.replace("put k v", "put k {w|v|v|v}"));
     night(&lucky, 7, &["1 ongoing failure"]);
@@ -212,9 +212,9 @@ fn a_damaged_database_is_replaced_and_a_damaged_night_is_left_alone() {
     };
     workdir.night(7, &[]);
     truncate("db");
-    workdir.night(7, &["Night 2: ", "first seen in night 1"]);
+    workdir.night(7, &["Night 2: ", "first seen in nightly run 1"]);
     workdir.write("detsim-archive/conf", "segment_size: damaged");
-    workdir.night(7, &["Night 3: ", "the archive's database", "first seen in night 1"]);
+    workdir.night(7, &["Night 3: ", "the archive's database", "first seen in nightly run 1"]);
     truncate("db");
     truncate("nights/00002.json");
     workdir.night(2, &["00002.json is truncated", "the night.json of that night's report"]);

@@ -25,7 +25,7 @@ fn a_muted_limit_hides_neither_a_much_worse_value_nor_a_later_limit() {
     night(&workdir, ("15ms..16ms", 500), limits, 0, &["Night 2: green, 1 muted failure"]);
     let later = ["New failure: expect/outage", "Muted failures\n  expect/latency"];
     night(&workdir, ("15ms..16ms", 3_000), limits, 7, &later);
-    let worse = ["Worse failure: expect/latency", "than when it was muted"];
+    let worse = ["Worse failure: expect/latency", "than when the failure was muted"];
     night(&workdir, ("100ms..200ms", 500), limits, 7, &worse);
 
     // The printed line contains the measured value, so it works without the archive.
@@ -51,7 +51,7 @@ fn a_slowdown_of_a_fifth_is_red_from_its_first_night_until_it_is_fixed_or_muted(
     let command = printed.lines().find_map(|line| line.strip_prefix("  detsim ")).unwrap();
     workdir.check(command, 7, &["This is a regression"]);
     with("4ms..6ms", 0, &["Resolved: performance/regression"]);
-    workdir.check(command, 0, &["No difference shown"]);
+    workdir.check(command, 0, &["no significant difference"]);
 
     // Muting a regression accepts the figures of the previous nightly run, but no worse ones.
     with("5ms..7ms", 7, &["Recurring failure"]);

@@ -56,7 +56,7 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
     let bumped = format!("sweep it --seeds 1..1 --diff bump {world}");
     workdir.check(&bumped, 0, &["server/go.mod; try --base"]);
     workdir.check(&format!("{sweep} --shard 2/2 --out c --no-coverage"), 0, &[]);
-    workdir.check("merge a c --out some", 0, &["that of only 1 of the 2 runs"]);
+    workdir.check("merge a c --out some", 0, &["measured in only 1 of the 2 runs"]);
     workdir.check(&format!("nightly it --seeds 1 --out night {world}"), 0, &[]);
     assert!(read(&workdir, "night/night.md").contains("line coverage: "));
     assert!(read(&workdir, "night/index.html").contains("By package and function"));
@@ -168,6 +168,6 @@ fn a_patch_is_blamed_only_for_what_its_base_does_not_show() {
     );
     let sweep = "sweep --seeds 1..1 --shrink 0s --server etcd=3.5.0";
     let own = format!("{sweep} it --accept 18089,19179");
-    workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known defect 18089"]);
+    workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known bug 18089"]);
     workdir.check(&format!("{own} --base etcd=3.5"), 1, &["with none of 20 on the base"]);
 }

@@ -69,7 +69,7 @@ impl Reader<'_> {
         match &self.launch(text, line, words, variables)?[..] {
             [member] => Ok(member.clone()),
             _ => text.at(line).refuse(format!(
-                "this starts `{first}`, and detsim runs no command to see what that does"
+                "this starts `{first}` instead of etcd, and detsim runs no command to see what it does"
             )),
         }
     }
@@ -178,7 +178,7 @@ impl Reader<'_> {
                     self.guess(
                         place,
                         Topic::Bootstrap,
-                        &format!("A script works out {flag}, and it is not run."),
+                        &format!("A script computes {flag}, but detsim does not run the script."),
                         WITHOUT_SCRIPT,
                     );
                 }
@@ -186,7 +186,7 @@ impl Reader<'_> {
                     .change(place, &format!("{name} is left out, because its value is not known.")),
                 None => {
                     return place.refuse(format!(
-                        "{name} depends on `{unknown}`, and detsim runs no command"
+                        "{name} depends on `{unknown}`, and detsim runs no command to get its value: pass a copy with the value written out"
                     ));
                 }
             }
@@ -243,7 +243,7 @@ fn flags(
             && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
         if !is_name || name == dashed {
             let hint = "a Boolean flag takes its value after `=`";
-            let hint = if ["true", "false"].contains(&name) { hint } else { "it is no flag" };
+            let hint = if ["true", "false"].contains(&name) { hint } else { "it is not a flag" };
             return place.refuse(format!("etcd would refuse the argument `{word}`: {hint}"));
         }
         let takes_next = |next: &&String| match TABLE.iter().find(|flag| flag.name == name) {

@@ -35,7 +35,7 @@ const DEFAULT: &str = "etcd --name=n1 --data-dir=/var/lib/etcd \
     --initial-cluster-state=existing --auto-compaction-retention=1h";
 
 /// The way in for any launcher, as sentences.
-pub const RUNNING: &str = "Pass what a running etcd has got: on its host, save \
+pub const RUNNING: &str = "Pass the settings of a running etcd: on its host, save \
     `cat /proc/$(pidof -s etcd)/{cmdline,environ}` to a file, or save its log from its start.";
 
 pub struct Reader<'a> {
@@ -146,7 +146,7 @@ impl Reader<'_> {
         if !started.is_empty() {
             Ok(started)
         } else if text.text.starts_with("#!") {
-            text.at(0).refuse("no command of this script is known to start etcd")
+            text.at(0).refuse("detsim found no command in this script that starts etcd")
         } else if lines().any(|(_, line)| {
             line.trim_start_matches("export ").starts_with("ETCD_") && line.contains('=')
         }) {
@@ -226,7 +226,7 @@ impl Reader<'_> {
         }
         member.file.iter_mut().for_each(|(_, keys)| secrets::remove_from(keys));
         if member.container.as_ref().is_some_and(|container| container.has_scripts) {
-            let what = "The scripts of this image set flags and change the membership, and they are not run.";
+            let what = "The scripts of this image set flags and change the membership, but detsim does not run them.";
             self.guess(
                 &Place { line: 0, ..place.clone() },
                 Topic::Starts,

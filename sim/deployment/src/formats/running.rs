@@ -29,7 +29,7 @@ impl Reader<'_> {
     /// The member in such a file; `None` for any other file.
     pub(super) fn running(&mut self, text: &Text) -> Result<Option<Member>, Unreadable> {
         let ps = Regex::new(r"(?m)^[^#\n]*(?:\d:\d\d|─ *\d+) +((?:\S*/)?etcd +-.*)")
-            .expect("it is valid");
+            .expect("the pattern is a valid constant");
         let member = if text.text.contains(STARTING) {
             self.log(text)?
         } else if let Some(found) = ps.captures(&text.text) {
@@ -75,7 +75,12 @@ impl Reader<'_> {
         if !words.first().is_some_and(|first| is_server(first)) {
             return text.at(0).refuse("this is not the command line of etcd");
         } else if variables.is_empty() {
-            self.guess(&text.at(0), Topic::Everything, "It lacks the environment.", RUNNING);
+            self.guess(
+                &text.at(0),
+                Topic::Everything,
+                "This file has etcd's command line, but not its environment.",
+                RUNNING,
+            );
         }
         self.member(text, 0, &words, variables)
     }
@@ -85,7 +90,9 @@ impl Reader<'_> {
         let entry = |(number, line)| Some((number, line, fields(line)?));
         let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
         let Some(at) = entries.iter().rposition(|(_, line, _)| line.contains(STARTING)) else {
-            return text.find(STARTING, 1).refuse("this line is cut off: pass it whole");
+            return text
+                .find(STARTING, 1)
+                .refuse("this log line is truncated: pass the whole line");
         };
         let first = entries[..at].iter().rposition(|(_, line, _)| line.contains(STARTING));
         let (line, _, settings) = &entries[at];

@@ -13,7 +13,7 @@ use crate::{Member, Setting, Topic, Unreadable};
 
 /// What settles a guess about what a script does.
 pub const WITHOUT_SCRIPT: &str =
-    "To judge etcd without the script, pass what a running etcd has got.";
+    "To test etcd without the script, pass the command line and environment of a running etcd.";
 
 /// Scripts that read each other more deeply are taken to do so in a circle.
 const DEPTH_MAX: usize = 4;
@@ -118,7 +118,7 @@ impl Reader<'_> {
         if starts.is_empty() {
             self.found.guesses.truncate(known);
         } else if has_branches || manages_members(script) {
-            let what = "This script decides how a member starts, and it is not run.";
+            let what = "This script decides how a member starts, but detsim does not run it.";
             self.guess(&text.at(line), Topic::Starts, what, WITHOUT_SCRIPT);
         }
         let mut members = Vec::new();

@@ -144,7 +144,11 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
         {
             words.extend((index > 0).then_some(None));
             if is_quoted || !part.is_empty() {
-                words.last_mut().expect("there is one").get_or_insert_default().push_str(part);
+                words
+                    .last_mut()
+                    .expect("the list starts with one word")
+                    .get_or_insert_default()
+                    .push_str(part);
             }
         }
     }

@@ -46,7 +46,9 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
         let is_quoted = value.starts_with(['"', '\'']);
         while value.ends_with('\\') || is_quoted && shlex::split(&value).is_none() {
             let Some((_, next)) = lines.next() else {
-                return text.at(number).refuse(format!("the value of {name} does not end"));
+                return text.at(number).refuse(format!(
+                    "the value of {name} does not end: close its quote, or remove the final `\\`"
+                ));
             };
             value = value.strip_suffix('\\').map_or(format!("{value}\n"), str::to_owned) + next;
         }

@@ -172,7 +172,10 @@ impl Deployment {
             |directory: &&Path| changed.iter().all(|(path, ..)| path.starts_with(directory));
         let directory = changed.first()?.0.ancestors().skip(1).find(holds_all)?;
         let diffs = changed.iter().map(|(path, old, new)| {
-            let name = path.strip_prefix(directory).expect("the directory holds it").display();
+            let name = path
+                .strip_prefix(directory)
+                .expect("the directory holds all changed files")
+                .display();
             let [before, after] = ["a", "b"].map(|side| format!("{side}/{name}\t"));
             TextDiff::from_lines(old.as_str(), new.as_str())
                 .unified_diff()

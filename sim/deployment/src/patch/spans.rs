@@ -54,7 +54,7 @@ impl<'a> Span<'a> {
         };
         let line = line_start(text, setting.place.line)..line_start(text, setting.place.line + 1);
         let found = forms.iter().find_map(|form| {
-            let pattern = Regex::new(form).expect("its variable parts are escaped");
+            let pattern = Regex::new(form).expect("the pattern's variable parts are escaped");
             pattern
                 .captures_at(text, line.start)
                 .filter(|found| found.get(1).is_some_and(|name| name.start() < line.end))

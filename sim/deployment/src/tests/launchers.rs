@@ -33,7 +33,7 @@ fn a_script_is_followed_as_far_as_reading_tells() {
         ("cat <<END\netcd --name no\nEND\nsudo -u etcd etcd --name a", "cluster a\n"),
         ("N=a\nif true; then N=b; fi\netcd --name $N", "e:3: name depends on `$N`"),
         ("[ -d /d ] && etcd --name old\netcd --name a", "Starts e:1: This script decides"),
-        ("etcd --name a --initial-cluster $(peers)", "Bootstrap e:1: A script works out"),
+        ("etcd --name a --initial-cluster $(peers)", "Bootstrap e:1: A script computes"),
         ("etcd --name a $MORE", "Everything e:1: The flags in $MORE"),
         (
             "ETCD_VERSION=v3.6.1\ndocker run -d -e ETCD_NAME=a -v /srv:/d etcd:$ETCD_VERSION etcd --data-dir /d",

@@ -122,7 +122,7 @@ fn members_that_joined_one_by_one_do_so_again() {
             "cluster cp-1\nmember cp-2\nmember cp-3",
             "The member cp-2 is derived",
             "cp-2=https://192.0.2.12:2380\nmember-add cp-2",
-            "were not found, and are assumed to fit",
+            "were not found, and are assumed to be valid",
         ],
     );
     assert!(printed.ends_with(&format!("flags cp-2 initial-cluster={list}")), "{printed}");
@@ -212,7 +212,7 @@ fn no_private_key_is_read() {
 #[test]
 fn what_cannot_be_read_gets_file_line_and_reason() {
     for (service, expected) in [
-        ("Type=notify", "e.service: it has no ExecStart"),
+        ("Type=notify", "e.service: this unit has no ExecStart"),
         ("ExecStart=/bin/etcd\nExecStart=/bin/etcd", "e.service:3: systemd refuses a second"),
         ("EnvironmentFile=/etc/none\nExecStart=/bin/etcd", "e.service:2: /etc/none was not found"),
         (

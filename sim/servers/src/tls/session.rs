@@ -74,8 +74,8 @@ impl SecureRandom for Fixed {
 impl SupportedKxGroup for Fixed {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, rustls::Error> {
         let private =
-            PrivateKey::from_private_key(&X25519, &[3; 32]).expect("any 32 bytes are one");
-        let public = private.compute_public_key().expect("each private key has one");
+            PrivateKey::from_private_key(&X25519, &[3; 32]).expect("any 32 bytes are a valid key");
+        let public = private.compute_public_key().expect("each private key has a public key");
         Ok(Box::new(Exchange(private, public)))
     }
 
@@ -105,7 +105,8 @@ impl ActiveKeyExchange for Exchange {
 impl Tls {
     /// The authority.
     pub fn get() -> &'static Tls {
-        static TLS: LazyLock<Tls> = LazyLock::new(|| Tls::generate().expect("it has no input"));
+        static TLS: LazyLock<Tls> =
+            LazyLock::new(|| Tls::generate().expect("the inputs are valid constants"));
         &TLS
     }
 

@@ -30,7 +30,8 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
     let verifier = AcceptAnyCertificate(provider.signature_verification_algorithms);
     let builder =
         ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
-    let builder = builder.expect("the provider supports them").with_root_certificates(roots);
+    let builder =
+        builder.expect("the provider supports the default versions").with_root_certificates(roots);
     let mut config = match &files.identity {
         Some((cert, key)) => {
             let wrong = |what: &dyn std::fmt::Display| format!("--key: {}: {what}", key.display());

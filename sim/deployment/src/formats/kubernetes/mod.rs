@@ -143,7 +143,9 @@ impl Reader<'_> {
                         .iter()
                         .any(|container| container["command"].is_null())
             {
-                let what = format!("What {key} does to the data or the membership is not run.");
+                let what = format!(
+                    "{key} may change the data or the membership, but detsim does not run it."
+                );
                 self.guess(&pod.owner.at(key), Topic::Starts, &what, WITHOUT_SCRIPT);
             }
         }

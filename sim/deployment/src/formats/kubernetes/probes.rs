@@ -64,7 +64,7 @@ impl Reader<'_> {
             self.guess(
                 &place,
                 topic,
-                &format!("What the {key} checks is not known."),
+                &format!("detsim cannot determine what the {key} checks."),
                 "Write the probe as an httpGet on a port of etcd.",
             );
             return None;

@@ -27,7 +27,7 @@ impl Reader<'_> {
         let waits =
             readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port);
         if waits && owner.value["spec"]["podManagementPolicy"] != "Parallel" {
-            let what = "Whenever all pods are new, the second is created only when the first is ready, \
+            let what = "If all pods are recreated, the second is created only when the first is ready, \
                         which needs a quorum.";
             let remedy = Remedy::new(
                 "Set podManagementPolicy to Parallel.",
@@ -87,16 +87,13 @@ impl Reader<'_> {
             );
             let remedy =
                 remedy.then("That field is immutable, so delete the Service and create it again.");
-            self.found.problems.push(
-                service.at("spec").warn(
-                    "Kubernetes promises names of pods only with a headless Service.",
-                    remedy,
-                ),
-            );
+            self.found.problems.push(service.at("spec").warn(
+                "Kubernetes guarantees DNS names for pods only with a headless Service.",
+                remedy,
+            ));
         }
         if waits && service.value["spec"]["publishNotReadyAddresses"] != true {
-            let what =
-                "A pod's name resolves only once it is ready, which needs peers that resolve it.";
+            let what = "A pod's name resolves only once the pod is ready, but it becomes ready only after its peers have resolved that name.";
             let edit = set(service, "publishNotReadyAddresses", "true", "selector");
             let remedy = Remedy::new("Set publishNotReadyAddresses to true.", [edit]);
             self.reject(&service.at("spec"), what, remedy);

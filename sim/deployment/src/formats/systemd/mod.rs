@@ -105,7 +105,7 @@ impl Reader<'_> {
             [start] => start,
             [] => {
                 return unit.at(0).refuse(
-                    "it has no ExecStart. If it is a drop-in or a quadlet, pass what `systemctl \
+                    "this unit has no ExecStart. If it is a drop-in or a quadlet, pass what `systemctl \
                      cat` prints for its service",
                 );
             }
@@ -267,13 +267,13 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
         let value = &directive.value;
         let (what, right) = match (key, value.as_str()) {
             ("Type", "forking" | "oneshot" | "dbus") => {
-                ("etcd stays in the foreground, so its start never ends.", "notify")
+                ("etcd stays in the foreground, so with this Type systemd never considers it started.", "notify")
             }
             ("Type", _) | (_, "" | "0" | "infinity") => return None,
             ("WatchdogSec", _) => {
                 ("etcd sends no keep-alive to the watchdog, so systemd aborts it.", "0")
             }
-            _ => ("systemd stops etcd after this time, on all hosts alike.", "infinity"),
+            _ => ("RuntimeMaxSec makes systemd stop every member after this time.", "infinity"),
         };
         let place = directive.place();
         Some(place.reject(

@@ -1,6 +1,6 @@
-//! JUnit XML for CI servers: one suite per scenario and world, one case per seed. Safety and
-//! liveness violations, crashes, unmet expectations and undecided runs are failures; harness
-//! problems are errors.
+//! Renders results as JUnit XML for CI servers, with one suite per scenario and world, and one test
+//! case per seed. Violations, crashes, failed expectations and undecided runs are JUnit failures.
+//! Problems of the test harness itself are JUnit errors.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use detsim_results::tally::Tally;
 
 use crate::summary::by_scenario_and_world;
 
-/// All runs as one document. Times are CPU time.
+/// Renders all runs as one XML document. The `time` attributes hold CPU time.
 pub fn xml(runs: &[RunSummary]) -> String {
     let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     let all: Vec<&RunSummary> = runs.iter().collect();
@@ -32,8 +32,8 @@ pub fn xml(runs: &[RunSummary]) -> String {
     text
 }
 
-/// A suite's tally for programs. JUnit itself counts accepted runs as passed, and undecided ones as
-/// failed.
+/// Renders the exact counts of verdicts as properties. JUnit's own counts are coarser: they include
+/// accepted runs among the passed ones, and undecided runs among the failed ones.
 fn properties(world: Option<&str>, tally: &Tally) -> String {
     let mut all = Vec::from_iter(world.map(|name| ("world", name.to_owned())));
     all.extend(tally.servers.iter().map(|server| ("server", server.clone())));
@@ -45,7 +45,7 @@ fn properties(world: Option<&str>, tally: &Tally) -> String {
     text + "    </properties>\n"
 }
 
-/// A suite's tally for people.
+/// Renders the tally as readable text in the suite's `system-out` element.
 fn output(tally: &Tally) -> String {
     format!("    <system-out>{}</system-out>\n", content(&tally.lines().join("\n")))
 }
@@ -53,15 +53,15 @@ fn output(tally: &Tally) -> String {
 /// The result of a `Case`.
 #[derive(Clone, Debug)]
 pub enum CaseResult {
-    /// Passed.
+    /// The test case passed.
     Passed,
-    /// Skipped, with the reason.
+    /// The test case was skipped, for this reason.
     Skipped(String),
-    /// Failed.
+    /// The test case failed.
     Failed {
-        /// One sentence.
+        /// The failure in one sentence.
         message: String,
-        /// More lines.
+        /// Further lines, such as the replay command.
         details: String,
     },
 }
@@ -69,15 +69,15 @@ pub enum CaseResult {
 /// A test case that does not correspond to a single run.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The group that CI servers list it in.
+    /// The `classname` attribute, by which CI servers group test cases.
     pub class: &'static str,
     /// The case's name.
     pub name: String,
-    /// Its result.
+    /// Whether the case passed, failed or was skipped.
     pub state: CaseResult,
 }
 
-/// A document with one suite of `cases`.
+/// Renders an XML document that has a single suite with these cases.
 pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
     let count = |predicate: fn(&CaseResult) -> bool| {
         cases.iter().filter(|case| predicate(&case.state)).count()

@@ -1,8 +1,8 @@
 //! The reports that are rendered from run records (`detsim_record`).
 //!
-//! `run_report` renders one run as HTML, and `sweep` many runs. `summary` renders results for a
-//! terminal, and `junit` for a CI server. A report depends only on the records: this crate contacts
-//! no cluster, reads no clock and writes no file.
+//! `run_report` renders one run as HTML, and `sweep` renders many runs. `summary` renders results
+//! for a terminal, and `junit` for a CI server. A report depends only on the records: this crate
+//! contacts no cluster, reads no clock and writes no file.
 
 pub mod junit;
 pub mod measured;

@@ -1,5 +1,5 @@
-//! Reports how many cases ("obligations") each checker rule checked in a run or a sweep, and how
-//! many it waived, and why. A rule that checked no case is untested; it has not passed.
+//! Reports how many cases ("obligations") each checker rule checked in a run or a sweep, how many
+//! it exempted, and why. A rule that checked no case has not passed: it is untested.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use crate::render::html::grouped;
 use crate::render::table::{Cell, Table};
 use detsim_record::{Obligations, RunRecord};
 
-/// A run's counts: `checker/rule` with those checked, and `checker/rule exemption` with those
-/// exempted.
+/// The counts of one run. The key `checker/rule` has the number of checked cases, and the key
+/// `checker/rule exemption` has the number of cases that this exemption skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts(Vec<(String, u64)>);
 
@@ -48,7 +48,7 @@ impl Totals {
         }
     }
 
-    /// The same sums, in which each of `rules` is listed, even if no run counted it.
+    /// Returns these sums with an entry for each of `rules`, including rules that no run counted.
     pub fn listing(&self, rules: &[String]) -> Totals {
         let idle = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
         Totals(idle.chain(self.0.clone()).collect())
@@ -68,7 +68,8 @@ impl Totals {
             .collect()
     }
 
-    /// A line for the terminal on how many rules checked something; none if there are no rules.
+    /// A terminal line that says how many rules checked at least one case. It is empty if there are
+    /// no rules.
     pub fn summary(&self) -> String {
         match self.0.len() {
             0 => String::new(),
@@ -76,13 +77,13 @@ impl Totals {
         }
     }
 
-    /// The section of a sweep's report.
+    /// Renders the sums as a section of a sweep's HTML report.
     pub fn section(&self) -> Markup {
         section(self.0.iter().map(|(rule, counts)| (rule.as_str(), counts)))
     }
 }
 
-/// A folded table with a row for each rule; those that checked nothing come first.
+/// Renders a collapsed table with a row for each rule. Rules that checked nothing come first.
 pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> Markup {
     let mut rules: Vec<_> = rules.collect();
     if rules.is_empty() {

@@ -1,5 +1,5 @@
-//! Terminal summaries: a table with one row per scenario and world plus totals, and failures by
-//! signature. Plain text unless colours are requested.
+//! Summarizes many runs for a terminal: a table with one row per scenario and world, and the
+//! failures grouped by signature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -62,7 +62,8 @@ impl Totals {
         self.by_verdict.last_key_value().map_or(Verdict::Skipped, |(verdict, _)| *verdict)
     }
 
-    /// Describes the verdicts, the worst first: `2 safety, 98 passed`, or `passed` if all are equal.
+    /// Describes the verdicts, the worst first: `2 safety, 98 passed`, or `passed` if all are
+    /// equal.
     pub fn verdicts(&self) -> String {
         let shown =
             self.by_verdict.iter().rev().map(|(verdict, count)| match *count == self.runs {
@@ -98,17 +99,19 @@ fn seeds(runs: &[&RunSummary]) -> String {
     }
 }
 
-/// What the durations of runs are: `simulated`, or `elapsed` if any ran in real time.
+/// The label for the durations of these runs: `simulated`, or `elapsed` if any ran in real time.
 pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'static str {
-    // A world that could not be made has no trace, and no time has passed in it.
+    // A run whose world could not be created has no trace hash, but it did not run in real time
+    // either.
     let is_simulated = |run: &RunSummary| run.trace_hash.is_some() || run.simulated_ns == 0;
     if runs.into_iter().all(is_simulated) { "simulated" } else { "elapsed" }
 }
 
-/// More scenarios than this share the rows of a table.
+/// With more scenarios than this, a table has one row per directory instead of one per scenario.
 pub const ROWS_MAX: usize = 40;
 
-/// The runs for the table, renamed after their directories if there are too many scenarios.
+/// If there are more than [`ROWS_MAX`] scenarios, renames each run after its scenario's directory,
+/// so that those runs share a table row. Otherwise it returns the runs unchanged.
 pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let scenarios = BTreeSet::from_iter(runs.iter().map(|run| run.scenario.as_str()));
     if scenarios.len() <= ROWS_MAX {
@@ -129,7 +132,7 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
             .for_each(|remark| *remark = format!("in {}, {remark}", run.scenario));
         row.scenario = counted.unwrap_or(row.scenario);
         if run.verdict == Verdict::Skipped {
-            // The command says it once for all rows.
+            // The command prints the reasons for skipping once, instead of below each row.
             row.explanation.clear();
         }
         row
@@ -137,13 +140,13 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     runs.iter().map(row).collect()
 }
 
-/// A table of runs, with totals.
+/// Renders a table with a row for each scenario and world, and a row of totals.
 pub fn table(runs: &[RunSummary], colours: Colours) -> String {
     renamed_table(runs, &Tally::of(runs), colours)
 }
 
-/// The same, with a row for each directory if there are many scenarios. Not if one was skipped: its
-/// row has the reason.
+/// Like [`table`], but with a row for each directory if there are many scenarios. If a scenario was
+/// skipped, all rows are kept, because its row shows the reason.
 pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
     match runs.iter().any(RunSummary::was_skipped) {
         true => table(runs, colours),
@@ -151,7 +154,8 @@ pub fn short_table(runs: &[RunSummary], colours: Colours) -> String {
     }
 }
 
-/// The same for runs that were renamed to share rows. `tally` has their real names.
+/// Like [`table`], for runs that [`by_directory`] has renamed. `tally` must come from the original
+/// runs, so that its notes name the real scenarios.
 pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> String {
     let mut table = Table::new(["scenario", "world", "seeds"])
         .numbers(["runs"])
@@ -186,6 +190,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     table.text()
 }
 
+/// The ANSI colour code of a verdict.
 const fn colour(verdict: Verdict) -> u8 {
     match verdict {
         Verdict::Skipped => 2,
@@ -200,12 +205,12 @@ const fn colour(verdict: Verdict) -> u8 {
 /// Runs with the same failure.
 #[derive(Clone, Debug)]
 pub struct Group<'a> {
-    /// Their signature, or their verdict when they have none.
+    /// The runs' signature, or their verdict if they have no signature.
     pub name: &'a str,
     /// The worst verdict among them.
     pub verdict: Verdict,
-    /// Sorted by operation count, so the easiest run to debug comes first; but those with a known
-    /// defect come last, so that it cannot hide a new one.
+    /// The runs, sorted by their number of operations, so that the easiest to debug comes first.
+    /// Runs that hit a known bug of etcd come last, so that they cannot hide a new bug.
     pub runs: Vec<&'a RunSummary>,
 }
 
@@ -230,8 +235,8 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     groups
 }
 
-/// Failures by signature: the run count, and the shortest run's explanation, report (in
-/// `directory`) and replay command.
+/// Lists the failures by signature. For each, it shows the number of runs, and the shortest run's
+/// explanation, HTML report (within `directory`) and replay command.
 pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     let mut text = String::new();
     for group in groups(runs) {
@@ -249,7 +254,7 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
             let _ = writeln!(text, "  {}", first.headline());
         }
         text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
-        // Each scenario falls short for a reason of its own.
+        // Runs that the command made undecided share a group, but each scenario has its own reason.
         let mut listed = BTreeSet::from([&first.scenario]);
         for run in
             group.runs.iter().filter(|run| run.overruled.is_some() && listed.insert(&run.scenario))
@@ -287,23 +292,25 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     text
 }
 
-/// Where the files of a run's real servers are, if it has a report in `directory`.
+/// Says where the logs of a run's real servers were saved within `directory`. Returns `None` if the
+/// run has no such logs or no HTML report.
 pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
     let html_report = run.html_report.as_ref().filter(|_| run.has_server_logs)?;
     let servers = run.servers.join(" and ");
     let files = detsim_record::members_directory(html_report);
-    // A deterministic run can make its data directories again, and keeps none.
+    // A deterministic run keeps no data directories, because a replay recreates them.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
     Some(format!("{what} of {servers}: {directory}/{files}"))
 }
 
-/// What introduces the runs that were repeated to show a warning.
+/// The introduction to the list of runs that were repeated to illustrate a warning.
 pub const WARNINGS: &str = "For each kind of warning, one run is shown as an example. To fail a sweep for them, add `--fail-on warnings`.";
 
-/// The title of the notes that ask nothing of their reader.
+/// The heading of the notes that require no action from the user.
 pub(crate) const LIMITS: &str = "What was left out";
 
-/// The lines of a tally that a user can act on, and then the `limits` with all others.
+/// Splits a tally into two lists of lines: those that a user can act on, and the purely informative
+/// ones. The second list begins with `limits`.
 pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] {
     let mut tally = tally.clone();
     let mut limits = limits.to_vec();
@@ -314,7 +321,7 @@ pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] 
     [tally.lines(), limits]
 }
 
-/// A tally as a section of a report, in which the `limits` are folded.
+/// Renders a tally as a section of an HTML report. The purely informative lines are collapsed.
 pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
     let [mut lines, limits] = tally_lines(tally, limits);
     lines[0].insert_str(0, "runs: ");

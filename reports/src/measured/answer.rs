@@ -1,12 +1,12 @@
-//! The first sentences of a benchmark's report: whether the load holds, how long requests take,
-//! what limits them, and what would help most.
+//! Writes the first sentences of a benchmark's report. They say whether the cluster sustained the
+//! load, how long requests took, what the bottleneck is, and which change would help most.
 
 use detsim_measure::benchmark::{Subject, Unit, WRITTEN};
 use detsim_record::words::counted;
 
 use super::{causes, rounded, show};
 
-/// So many percent of failed requests are worth the first sentence.
+/// If at least this percentage of requests failed, the first sentence of the report says so.
 const ERRORS_MAX: f64 = 1.0;
 
 const KINDS: [(&str, &str); 3] =
@@ -16,7 +16,8 @@ const SLOW_GETS: &str = "Gets are slower than writes although they sync nothing.
     get waits for earlier gets, asks a quorum for the commit index, and then waits until its member \
     has applied all writes up to that index. A serializable get skips this, but can be stale.";
 
-/// The answer for one subject.
+/// Summarizes the results of one subject (a scenario with one server and one setting), with the
+/// most important sentence first.
 pub(super) fn sentences(subject: &Subject) -> Vec<String> {
     let mut sentences = Vec::from_iter(subject.problem.clone());
     let error = subject.runs.iter().find_map(|run| run.usual_error.as_ref());
@@ -53,7 +54,7 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
     sentences
 }
 
-/// Whether the cluster has served the load within its limits.
+/// Says whether the cluster served the load and met the scenario's performance expectations.
 fn verdict(subject: &Subject) -> String {
     let achieved = subject.median("all.achieved_per_s").unwrap_or(0.0);
     let rate = show(Unit::Rate, achieved);
@@ -82,7 +83,8 @@ fn verdict(subject: &Subject) -> String {
     format!("The load does not hold: {why}.")
 }
 
-/// The median and the p99 of a kind of request, and the worst run if that is far from the others.
+/// Describes the median and p99 latency of one kind of request. The worst run is mentioned if its
+/// p99 is more than 25% above the median p99.
 fn latency(subject: &Subject, (kind, name): (&str, &str)) -> Option<String> {
     let p99_key = format!("{kind}.p99_ns");
     let p99 = subject.median(&p99_key)?;

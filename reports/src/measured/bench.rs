@@ -18,33 +18,36 @@ use crate::cells;
 use crate::render::html::address;
 use crate::render::table::{Cell, Table};
 
-/// Names the layout of the JSON export.
+/// The format name in the JSON export. `read_baseline` refuses files with any other name.
 const FORMAT: &str = "detsim bench 1";
 
 /// The results of a benchmark.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Sentences on the speed that was fitted for the processor, if one was.
+    /// Sentences about the CPU speed that was fitted to the user's measurements. This is empty if
+    /// no speed was fitted.
     pub fit: Vec<String>,
-    /// What was measured.
+    /// The measurements of each combination of scenario, server and setting.
     pub subjects: Vec<Subject>,
-    /// How those differ from each other, or from a baseline.
+    /// The comparisons of subjects with each other, or with a baseline.
     pub comparisons: Vec<Comparison>,
     /// The servers and the verdicts of all runs.
     pub tally: Tally,
 }
 
-/// B against A.
+/// A comparison of the figures of subject B with those of subject A.
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
     /// The titles of A and B.
     titles: [String; 2],
     changes: Vec<Change>,
-    /// If A is a baseline: the share of its medians by which those of B may be worse.
+    /// If A is a stored baseline, the fraction by which B's medians may be worse without counting
+    /// as a regression.
     tolerance: Option<f64>,
-    /// The figures that a baseline has, and B lacks.
+    /// The names of the figures that the baseline has and B lacks.
     missing: Vec<String>,
-    /// For a baseline, the changes with the leader in each zone. Other zones could hide these.
+    /// If A is a baseline, the changes for each zone in which the leader was placed. The overall
+    /// medians could hide a regression that affects only one zone.
     in_zones: Vec<(String, Change)>,
 }
 
@@ -58,7 +61,8 @@ impl Comparison {
         }
     }
 
-    /// Holds a subject against a stored one.
+    /// Compares a subject with a stored baseline. `tolerance` is the fraction by which a median may
+    /// get worse.
     pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
         let titles = [format!("{} (baseline)", then.title()), now.title()];
         let is_missing = |figure: &&Figure| {
@@ -108,7 +112,8 @@ impl Comparison {
         if overall.is_empty() { self.names_in_zones(is_selected) } else { overall }
     }
 
-    /// What looks like a regression in one zone, whose runs are too few to show it.
+    /// The figures that look like a regression in one zone, but have too few runs there to prove
+    /// it.
     fn possible_regressions(&self) -> Vec<String> {
         let Some(tolerance) = self.tolerance.filter(|_| self.regressions().is_empty()) else {
             return Vec::new();
@@ -122,7 +127,9 @@ impl Comparison {
         self.changes.iter().all(|change| change.difference == Difference::TooFewSamples)
     }
 
-    /// What a baseline adds to the verdicts of the runs. A test that cannot fail does not pass.
+    /// The verdict of a comparison with a baseline, or `None` if there is no objection. If the runs
+    /// are too few to reveal any regression, the verdict is undecided, so that the benchmark does
+    /// not pass by default.
     pub fn verdict(&self) -> Option<Verdict> {
         let undecided = (self.tolerance.is_some() && self.has_too_few_runs()
             || !self.missing.is_empty()
@@ -131,7 +138,7 @@ impl Comparison {
         (!self.regressions().is_empty()).then_some(Verdict::Unmet).or(undecided)
     }
 
-    /// What it shows, in sentences.
+    /// Says in which figures B is better or worse than A.
     pub fn conclusion(&self) -> String {
         let sentence = |begins: &str, names: Vec<String>| {
             (!names.is_empty()).then(|| format!("{begins} {}.", and(names)))
@@ -202,7 +209,8 @@ fn result(change: &Change) -> &'static str {
     }
 }
 
-/// A median and its interval. With too few runs for an interval, the range stands in brackets.
+/// Formats a median and its confidence interval. If there are too few runs for an interval, the
+/// range of the samples is shown in parentheses instead.
 fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
     let show = |value: f64| match value {
         0.0 if figure.unit == Unit::Time => "none".to_owned(),
@@ -239,14 +247,14 @@ fn expectations(subject: &Subject) -> Table {
             }
         };
         let measured = (!shown.holds).then(|| format!("seed {seed}: {}", shown.measured));
-        // That is how a script forbids all errors.
+        // A scenario forbids all errors with `< 0%`, which would read as impossible.
         let name = shown.expectation.replace(" < 0%", " = 0");
         table.row(cells![name, result, measured.unwrap_or_default()]);
     }
     table
 }
 
-/// The requests of each kind. Their figures are the medians of the runs.
+/// A table with a row for each kind of request. Each figure is the median over the runs.
 pub(super) fn requests(subject: &Subject) -> Table {
     let figures = [
         ("achieved", "achieved_per_s", Unit::Rate),
@@ -261,7 +269,7 @@ pub(super) fn requests(subject: &Subject) -> Table {
     let mut table = Table::new([first]).numbers(figures.map(|(name, ..)| name));
     let mut outages = Vec::new();
     for (index, (kind, requests)) in subject.requests.iter().enumerate() {
-        // `write` and `all` may say nothing new.
+        // Skip an aggregate kind (`write` or `all`) that only repeats an earlier row.
         if subject.requests[..index].iter().any(|(_, earlier)| earlier == requests) {
             continue;
         }
@@ -283,7 +291,8 @@ pub(super) fn requests(subject: &Subject) -> Table {
     table
 }
 
-/// The longest of the runs' outages, which are in nanoseconds and infinite if they never ended.
+/// Formats the longest outage of all runs. Each sample is in nanoseconds, and is infinite if the
+/// outage never ended.
 fn longest_outage(runs: &[f64]) -> String {
     let open = runs.iter().filter(|nanos| nanos.is_infinite()).count();
     match runs.iter().copied().fold(0.0, f64::max) {
@@ -293,7 +302,7 @@ fn longest_outage(runs: &[f64]) -> String {
     }
 }
 
-/// Sentences on etcd's standard alerts.
+/// Says which of etcd's standard Prometheus alerts would fire, and which outages would raise none.
 fn alerts(subject: &Subject) -> Vec<String> {
     let scraped = Vec::from_iter(subject.runs.iter().filter_map(|run| run.alerts.as_ref()));
     let of_all = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
@@ -323,7 +332,8 @@ fn alerts(subject: &Subject) -> Vec<String> {
     sentences
 }
 
-/// A row for each figure of each run. A request that was not served has the value `inf`.
+/// Renders CSV with a row for each figure of each run. The latency of a request that was not served
+/// is `inf`.
 pub fn csv(subjects: &[Subject]) -> String {
     let mut table =
         Table::new(["scenario", "variant", "server", "world", "leader", "seed", "figure", "value"]);
@@ -346,11 +356,11 @@ pub fn csv(subjects: &[Subject]) -> String {
     table.csv()
 }
 
-/// The subjects in what [`Report::json`] wrote.
+/// Reads the subjects from a file that [`Report::json`] wrote.
 ///
 /// # Errors
 ///
-/// If it is anything else.
+/// Fails if the text is not JSON in that format.
 pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
     #[derive(Deserialize)]
     struct Stored {
@@ -389,12 +399,12 @@ impl Report {
         Layout::new(parts, &self.subjects, &self.tally)
     }
 
-    /// For a terminal.
+    /// Renders the report for a terminal.
     pub fn text(&self) -> String {
         self.layout().text()
     }
 
-    /// The HTML report, which shows the command line.
+    /// Renders the HTML report. `command` is the command line that produced the results.
     pub fn html(&self, command: &str) -> String {
         let plots = html! {
             (plots::against_throughput(&self.subjects))
@@ -416,8 +426,8 @@ impl Report {
         self.layout().html(command, &plots)
     }
 
-    /// The figures of every run, their medians, and the comparisons. `null` stands for a request
-    /// that was not served.
+    /// Renders the figures of every run, their medians and the comparisons as JSON. The latency of
+    /// a request that was not served is `null`.
     pub fn json(&self) -> String {
         let of_subject = |subject: &Subject| {
             let median = |figure: &Figure| {
@@ -451,7 +461,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes take about so many microseconds.
+    /// Builds a subject whose writes take about the given number of microseconds.
     fn subject(micros: u64, runs: u64) -> Subject {
         let figures =
             |seed| [("write.p50_ns".to_owned(), Some(((micros + seed) * 1_000) as f64))].into();

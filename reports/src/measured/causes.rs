@@ -1,5 +1,5 @@
-//! What decides the figures of a benchmark: the leader's zone, the parts of a write's latency, and
-//! the resource that saturates.
+//! Explains the results of a benchmark: the effect of the leader's zone, the components of a
+//! write's latency, and the resource that saturates.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,15 @@ use detsim_measure::saturation::Saturation;
 use super::show;
 use crate::render::table::Table;
 
-/// Zones whose means differ by less than this factor are equally good.
+/// Two zones count as equally good if their mean latencies differ by less than this factor.
 const ALIKE: f64 = 1.1;
 /// A resource is saturated if it is busy for this share of the time.
 const SATURATED: f64 = 0.85;
-/// What relieves a busy processor.
+/// The advice for a saturated CPU.
 const CORES: &str = "more or faster cores";
 
-/// The medians for each zone of the leader, if there are several.
+/// A table of the medians for each zone in which the leader was placed. It has no rows if there is
+/// only one such zone.
 pub(super) fn zones(subject: &Subject) -> Table {
     let mut figures = vec![
         ("write.mean_ns", "write mean", Unit::Time),
@@ -44,8 +45,8 @@ pub(super) fn zones(subject: &Subject) -> Table {
     table
 }
 
-/// The percentages of the median write that its [`PARTS`] take, in the median run. `None` unless
-/// the load is steady and without faults.
+/// The percentage of the median write's latency that each of the [`PARTS`] takes, in the median
+/// run. Returns `None` if no run had a constant load without faults.
 fn shares(subject: &Subject) -> Option<[f64; 4]> {
     let of_run = |run: &Run| {
         let parts = PARTS.map(|part| run.figures.get(&format!("write.{part}_ns")).copied());
@@ -59,7 +60,7 @@ fn shares(subject: &Subject) -> Option<[f64; 4]> {
     Some(parts.map(|part| (100.0 * part / parts.iter().sum::<f64>()).round()))
 }
 
-/// A row with those percentages.
+/// A table whose only row shows the components of the median write's latency.
 pub(super) fn parts(subject: &Subject) -> Table {
     let mut table = Table::new(["parts of"]).numbers(PARTS);
     if let Some(shares) = shares(subject) {
@@ -68,7 +69,7 @@ pub(super) fn parts(subject: &Subject) -> Table {
     table
 }
 
-/// Sentences on what limits a steady load, and on the change that helps most.
+/// Names the bottleneck under a constant load, and the change that would help most.
 pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     const NETWORK: &str =
         "The most useful change is shorter round trips to the leader and its quorum.";
@@ -80,14 +81,15 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
         return saturated
             .or(only_reads.then(|| format!("The bottleneck is the network. {NETWORK}")));
     };
-    // A disk can use all its IOPS, and still add little to a long round trip.
+    // Check the network first: a disk at its IOPS limit may still add little to a long round trip.
     if network >= disk.max(computing) + waiting {
         return Some(format!(
             "The bottleneck is the network: round trips take {network}% of the median write. {NETWORK}"
         ));
     }
     saturated.or_else(|| {
-        // A write waits for earlier ones at the disk or the processor, mostly at the busier one.
+        // Writes queue at the disk or at the CPU, so attribute the waiting time to the busier of
+        // the two.
         let syncing = subject.median("write.disk_ns")? * subject.median(WRITTEN[1])? / 1e9;
         let disk_change = match subject.busy("disk bandwidth") > syncing / 2.0 {
             true => "more disk bandwidth",
@@ -109,7 +111,8 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     })
 }
 
-/// Names the saturated resources and what relieves the busiest. `None` if none is saturated.
+/// Names the saturated resources, and says how to relieve the busiest. `all` must be sorted with
+/// the busiest first. Returns `None` if no resource is saturated.
 fn saturated(all: &[Utilization]) -> Option<String> {
     let count = all.partition_point(|one| one.share >= SATURATED);
     let change = match all[..count].first()?.resource {
@@ -123,7 +126,7 @@ fn saturated(all: &[Utilization]) -> Option<String> {
     ))
 }
 
-/// Sentences on the saturation point of each run that has a ramp.
+/// Describes the saturation point of each run whose load was a ramp (a rising rate).
 pub(super) fn saturation(subject: &Subject) -> Vec<String> {
     let rate = |rate: u64| show(Unit::Rate, rate as f64);
     let mut sentences = Vec::new();
@@ -160,7 +163,7 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
     sentences
 }
 
-/// What limits a run at its saturation point.
+/// Says what limits a run's throughput at its saturation point.
 fn limit(run: &Run) -> String {
     let Some(all) = &run.utilizations else {
         return "Only a simulated run can show which resource saturates.".to_owned();
@@ -178,14 +181,15 @@ fn limit(run: &Run) -> String {
     })
 }
 
-/// Where the leader should be, if the runs have tried several zones.
+/// Recommends a zone for the leader, if the runs have tried several zones.
 pub(super) fn placement(subject: &Subject) -> Option<String> {
     let zones = Some(subject.by_zone()).filter(|zones| zones.len() > 1)?;
     advice(&zones, "write").or_else(|| advice(&zones, "get"))
 }
 
-/// Where the leader should be for a kind of request; `None` if there was no such request.
-/// Latencies have a peak for each zone, between which a median would jump.
+/// Recommends the leader's zone for one kind of request, or returns `None` if there was no such
+/// request. It compares means, because the distribution has one peak per zone and a median would
+/// jump between the peaks.
 fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
     let means =
         zones.iter().map(|(zone, own)| Some((own.median(&format!("{kind}.mean_ns"))?, *zone)));

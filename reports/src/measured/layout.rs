@@ -1,5 +1,5 @@
-//! The order that the reports of benchmarks share: the answer, how far to trust it, the plots, and
-//! then the tables.
+//! Arranges the reports of benchmarks in a common order: the conclusions, the caveats, the plots,
+//! and then the tables.
 
 use detsim_measure::benchmark::Subject;
 use detsim_results::tally::Tally;
@@ -14,7 +14,7 @@ const TRUST: &str = "How far to trust this";
 /// What a report says about one subject or one comparison.
 pub(super) struct Part {
     pub heading: String,
-    /// Sentences, of which the first is the most important.
+    /// The conclusions, with the most important sentence first.
     pub answer: Vec<String>,
     pub tables: Vec<Table>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// Leaves out the parts without an answer, empty tables, and notes that repeat an earlier one.
+    /// Builds the layout. It drops parts without conclusions, empty tables, and duplicate notes.
     pub fn new(mut parts: Vec<Part>, subjects: &[Subject], tally: &'a Tally) -> Layout<'a> {
         parts.retain(|part| !part.answer.is_empty());
         parts.iter_mut().for_each(|part| part.tables.retain(|table| !table.is_empty()));
@@ -40,7 +40,7 @@ impl<'a> Layout<'a> {
         self.parts.iter().filter(|part| !part.tables.is_empty())
     }
 
-    /// For a terminal.
+    /// Renders the report for a terminal.
     pub fn text(&self) -> String {
         let list =
             |heading: &str, lines: &[String]| format!("{heading}\n  {}\n", lines.join("\n  "));
@@ -55,7 +55,7 @@ impl<'a> Layout<'a> {
         blocks.join("\n")
     }
 
-    /// The HTML report of a command line.
+    /// Renders the HTML report, with `plots` between the caveats and the tables.
     pub fn html(&self, command_line: &str, plots: &Markup) -> String {
         let body = html! {
             header { h1 { "Benchmark" } (command(command_line)) }

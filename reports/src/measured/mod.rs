@@ -19,12 +19,12 @@ const STYLE: &str = concat!(
     include_str!("../render/measured.css")
 );
 
-/// A number with two significant digits. A prediction is never more accurate than that.
+/// Rounds to two significant digits, because the simulation's predictions are no more accurate.
 fn rounded(value: f64) -> f64 {
     format!("{value:.1e}").parse().unwrap_or(value)
 }
 
-/// A figure with its unit, to two significant digits.
+/// Formats a figure with its unit, rounded to two significant digits.
 pub(crate) fn show(unit: Unit, value: f64) -> String {
     let value = rounded(value);
     match unit {
@@ -35,7 +35,7 @@ pub(crate) fn show(unit: Unit, value: f64) -> String {
     }
 }
 
-/// `1ms to 2ms`.
+/// Formats a confidence interval, as in `1ms to 2ms`.
 fn interval(estimate: &Estimate, show: &dyn Fn(f64) -> String) -> String {
     format!("{} to {}", show(estimate.interval.0), show(estimate.interval.1))
 }

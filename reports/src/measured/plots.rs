@@ -9,16 +9,17 @@ use maud::{Markup, html};
 use super::show;
 use crate::render::plot::{Line, Plot, Point, Scale};
 
-/// The points of a percentile curve.
+/// The number of points on a percentile curve.
 const POINTS: u32 = 160;
-/// The legend names no more seeds than there are colours.
+/// The legend names only this many seeds, because the line colours repeat after that.
 const NAMED_SEEDS: usize = 6;
 
-/// A line whose points have a share of the horizontal axis, a latency, and a tooltip.
+/// A line's name and its points. Each point has a position on the x axis (from 0 to 1), a latency
+/// in nanoseconds, and a tooltip.
 type Curve = (String, Vec<(f64, u64, String)>);
 
-/// Draws curves on a logarithmic axis of latency, whose top stands for no answer. Without a latency
-/// to draw, there is no plot.
+/// Draws curves over a logarithmic latency axis. Requests that were never answered are drawn at the
+/// top. Returns empty markup if no request was answered.
 fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let all = || curves.iter().flat_map(|(_, points)| points).map(|(_, latency, _)| *latency);
     let answered = || all().filter(|latency| (1..NEVER).contains(latency));
@@ -49,7 +50,7 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     Plot { y_labels, lines: curves.iter().map(line).collect(), ..plot }.svg()
 }
 
-/// Round values from 0 to `most`, with their shares of that.
+/// Chooses round tick values from 0 to `most`. Returns each label with its position, from 0 to 1.
 fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> {
     let decade = 10_f64.powf((most / 4.0).log10().floor());
     let step = [1.0, 2.0, 5.0]
@@ -64,7 +65,7 @@ fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> 
         .collect()
 }
 
-/// Latency by percentile. Each further nine takes the same width, as in HdrHistogram's plots.
+/// Plots latency by percentile. As in HdrHistogram's plots, p90, p99 and p99.9 are evenly spaced.
 pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
     let most = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
     let nines = (most.max(10) as f64).log10().ceil().min(4.0);
@@ -86,7 +87,7 @@ pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
     )
 }
 
-/// Percentile curves for each main kind of request, with a line for each subject.
+/// Plots percentile curves for writes, gets and watches, with one line for each subject.
 pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup {
     let kinds = [
         ("write", "Writes"),
@@ -109,7 +110,8 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
     } }
 }
 
-/// The steps of a subject's ramp, or its whole load as one step. Each is the median of the seeds.
+/// The steps of a subject's ramp, each with the medians over the seeds. A constant load counts as a
+/// single step.
 fn steps(subject: &Subject) -> Vec<Interval> {
     let count = subject.runs.iter().map(|run| run.ramp.len()).min().unwrap_or(0);
     let step = |index: usize| {
@@ -132,7 +134,8 @@ fn steps(subject: &Subject) -> Vec<Interval> {
     (0..count).map(step).chain(whole).collect()
 }
 
-/// The p50 and p99 latency of all requests against the offered rate, unless there is only one rate.
+/// Plots the p50 and p99 latency of all requests against the offered rate. Returns empty markup if
+/// all steps have nearly the same rate.
 pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
     let most = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
@@ -169,7 +172,8 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
     }
 }
 
-/// The p99 latency of each seed, beside the faults. Time counts from the end of the warm-up.
+/// Plots the p99 latency of each seed over time, and marks the faults. Time starts at the end of
+/// the warm-up.
 pub fn over_time(subject: &Subject) -> Markup {
     let ends = subject.runs.iter().filter_map(|run| Some(run.timeline.last()?.at - run.begins));
     let most = 1.01 * ends.max().unwrap_or(1) as f64;

@@ -1,4 +1,5 @@
-//! What a benchmark reads from a run: the write outage after a fault, and the cost of a request.
+//! Extracts two measurements from the record of a benchmark's run: the write outage after a fault,
+//! and the cost of a request in messages or syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,24 +11,25 @@ use detsim_record::{
 /// A request is stalled when it has waited this many times the p95 latency of writes.
 const STALLED: u64 = 3;
 
-/// How a cluster got over a fault; times are in nanoseconds.
+/// How a cluster recovered from a fault. Times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// The longest outage of puts until one that was invoked after the fault succeeds; `None` if
-    /// none does. It is 0 if no remaining member stalled or failed a request meanwhile.
+    /// The longest outage of puts between the fault and the first success of a put invoked after
+    /// it. It is `None` if no such put succeeded, and 0 if no request to a surviving member stalled
+    /// or failed in that time.
     pub outage: Option<u64>,
-    /// Whether the fault hit the leader, if observable.
+    /// Whether the fault hit the leader. This is false if the leader is not known.
     pub hits_leader: bool,
     /// Time from the failed member's restart until it first serves a write or linearizable read.
     pub returns: Option<u64>,
 }
 
 impl Recovery {
-    /// Measures a run with one fault; `None` if it has none.
+    /// Measures the recovery from a run's first fault. Returns `None` if the run has no fault.
     pub fn of(run: &RunRecord) -> Option<Recovery> {
         let history = &run.history;
         let fault = first_fault(run)?;
-        // A full database still accepts deletes.
+        // Only puts count, because a database that has exceeded its quota still accepts deletes.
         let writes = history.operations.iter().filter(|request| request.call.may_put());
         let outage = first_success(writes.clone(), fault.at).map(|recovered| {
             if !is_interrupted(run, &fault, recovered) {
@@ -52,13 +54,13 @@ impl Recovery {
     }
 }
 
-/// When the first of the requests that were invoked from `since` on succeeded.
+/// The time of the first success among the requests that were invoked at or after `since`.
 fn first_success<'a>(requests: impl Iterator<Item = &'a Operation>, since: Time) -> Option<Time> {
     let later = requests.filter(|request| succeeded(request) && since <= request.invoked);
     later.map(|request| request.completed).min()
 }
 
-/// The elections while a run was measured, by the terms in its replies.
+/// Counts the elections in the measured period, as the growth of the Raft term in the responses.
 pub fn elections(run: &RunRecord) -> u64 {
     let measured = run
         .history
@@ -69,13 +71,15 @@ pub fn elections(run: &RunRecord) -> u64 {
     terms.clone().max().zip(terms.min()).map_or(0, |(last, first)| last - first)
 }
 
+/// The start of the measured period, which follows the warm-up.
 fn begins(run: &RunRecord) -> Time {
     run.history.load.begins.unwrap_or(Time::ZERO)
 }
 
-/// Whether a request that needs a quorum stalled or failed between the fault and the time
-/// `to`. Requests to the members that the fault hit say nothing about the cluster, unless it hit
-/// all. Writes may be slower after the fault for good, if the new quorum is farther away.
+/// Whether a request that needs a quorum stalled or failed between the fault and the time `to`.
+///
+/// Requests to the failed members are ignored, unless all members failed. The normal latency is the
+/// higher of those before and after the fault, because the new quorum may be farther away.
 fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
     let from = fault.at;
     let operations = &run.history.operations;
@@ -99,8 +103,9 @@ fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
     )
 }
 
-/// A counter's growth over all members for each request of a kind, extrapolated from its samples
-/// while the run was measured; `None` if it is not observable.
+/// The cost of one request: the growth of the counter `counted`, summed over all members, divided
+/// by the number of successful requests that `is_counted` selects. The growth is extrapolated from
+/// samples to the whole measured period. Returns `None` if there are no samples or no requests.
 pub fn cost(
     run: &RunRecord,
     counted: fn(&ResourceSample) -> u64,
@@ -128,13 +133,13 @@ fn succeeded(operation: &Operation) -> bool {
     operation.reply().is_some()
 }
 
-/// When members were killed, lost power or were asked to stop.
+/// A moment at which members were killed, lost power or were asked to stop.
 struct Failure {
     at: Time,
     members: BTreeSet<MemberIndex>,
 }
 
-/// The first such fault after the warm-up. Earlier ones are part of the setup.
+/// Finds the first kill, power loss or stop after the warm-up. Earlier ones are part of the setup.
 fn first_fault(run: &RunRecord) -> Option<Failure> {
     let Processes { downtimes, shutdowns, .. } = &run.history.facts().processes;
     let stops = shutdowns.iter().map(|shutdown| (shutdown.from, shutdown.host));

@@ -1,5 +1,6 @@
-//! Compares real servers under the same loads, as a table, a report, CSV and JSON. Each figure is
-//! the median of the rounds; ratios are to the first server.
+//! Renders the results of `detsim bench process`, which compares real servers under the same loads,
+//! as text, HTML, CSV and JSON. Each figure is the median over the rounds. Ratios are relative to
+//! the first server.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::cells;
 use crate::render::html::document;
 use crate::render::table::{Cell, Table};
 
-/// What the cells of a table say besides a figure.
+/// Explains the symbols in the tables.
 const LEGEND: [&str; 3] = [
     "± is the 95% confidence interval of the median, or the range if there are fewer than six rounds.",
     "~ means no significant difference. ? means too few rounds to test for one: use --seeds 1..8.",
@@ -25,17 +26,17 @@ const LEGEND: [&str; 3] = [
 pub struct Round {
     /// How long the calls took.
     pub latencies: Latencies,
-    /// From the first call to the last answer.
+    /// The time from the first call to the last response.
     pub took: Duration,
     /// CPU time of all members.
     pub cpu: Duration,
     /// Resident memory of the largest member afterwards, in bytes.
     pub resident: u64,
-    /// The most resident memory without a file behind it that a member has afterwards, in bytes.
+    /// The largest anonymous (not file-backed) resident memory of any member afterwards, in bytes.
     pub anonymous: u64,
     /// CPU time of the single-threaded load generator.
     pub generator_cpu: Duration,
-    /// Its resident memory, in bytes.
+    /// The load generator's resident memory, in bytes.
     pub generator_resident: u64,
 }
 
@@ -54,9 +55,9 @@ pub struct Load {
     pub name: String,
     /// The number of concurrent clients.
     pub clients: usize,
-    /// The calls per second of an open loop; `None` for a closed one.
+    /// The offered calls per second of an open loop, or `None` for a closed loop.
     pub offered: Option<u64>,
-    /// The rounds of each server.
+    /// The measurements, indexed by server and then by round.
     pub rounds: Vec<Vec<Round>>,
 }
 
@@ -69,7 +70,8 @@ pub struct Report {
     pub loads: Vec<Load>,
 }
 
-/// A metric: heading, CSV name, decimal places, and its value for a round.
+/// A metric: its heading, its CSV name, its decimal places, and the function that computes it for a
+/// round.
 type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
 
 /// The metrics compared between servers.
@@ -82,7 +84,7 @@ const COMPARED: [Metric; 6] = [
     ("anonymous MB", "anonymous_mb", 1, |round| round.anonymous as f64 / 1e6),
 ];
 
-/// The indices of those in the summary: throughput, p99 latency and CPU time.
+/// The indices in `COMPARED` of the metrics in the summary: throughput, p99 latency and CPU time.
 const SUMMARY: [usize; 3] = [0, 3, 1];
 
 /// Load generator metrics. At 100% CPU, the generator is the bottleneck.
@@ -97,7 +99,7 @@ fn metrics() -> impl Iterator<Item = &'static Metric> {
     COMPARED.iter().chain(&GENERATOR)
 }
 
-/// A table for `Load::add_rows`.
+/// An empty table with a column for each metric, which `Report::add_rows` fills.
 fn detailed() -> Table {
     Table::new([""]).numbers(metrics().map(|(heading, ..)| *heading))
 }
@@ -111,7 +113,7 @@ impl Load {
         format!("{}; members: {}, {pace}", self.name, self.members)
     }
 
-    /// A metric in each round of the server with this index.
+    /// The value of a metric in each round of the server with this index.
     fn samples(&self, server: usize, (.., of): &Metric) -> Vec<f64> {
         self.rounds[server].iter().map(of).collect()
     }
@@ -138,7 +140,8 @@ impl Load {
 }
 
 impl Report {
-    /// How a server differs from the first: for each load, in each of `COMPARED`.
+    /// Tests whether a server differs from the first server. The result has one entry for each load
+    /// and metric of `COMPARED`, ordered by load.
     fn differences(&self, server: usize) -> Vec<Difference> {
         let both = |load: &Load| {
             COMPARED.each_ref().map(|metric| [0, server].map(|server| load.samples(server, metric)))
@@ -170,7 +173,8 @@ impl Report {
         (0..self.servers.len()).map(of_server).collect()
     }
 
-    /// Adds a load's row for each server, each but the first followed by a row of ratios.
+    /// Adds one row per server for the load at `index`. Each server but the first also gets a row
+    /// of ratios.
     fn add_rows(&self, table: &mut Table, index: usize, ratios: &[Vec<String>]) {
         let load = &self.loads[index];
         for (server, name) in self.servers.iter().enumerate() {
@@ -191,7 +195,7 @@ impl Report {
         }
     }
 
-    /// A table for a terminal.
+    /// Renders the report for a terminal.
     pub fn text(&self) -> String {
         let mut table = detailed();
         let ratios = self.ratios();
@@ -202,7 +206,7 @@ impl Report {
         format!("{}\n{}\n", table.text(), LEGEND.join("\n"))
     }
 
-    /// For each load and server, each metric's samples, median and interval.
+    /// Renders JSON with the samples, median and interval of each metric, by load and server.
     pub fn json(&self) -> String {
         let of_load = |load: &Load| {
             let of_server = |(server, name): (usize, &String)| {
@@ -223,7 +227,7 @@ impl Report {
         format!("{:#}\n", json!({"loads": Value::from_iter(self.loads.iter().map(of_load))}))
     }
 
-    /// The figures of every round.
+    /// Renders CSV with a row for each round.
     pub fn csv(&self) -> String {
         let mut table = Table::new(["members", "load", "clients", "server", "round"])
             .texts(metrics().map(|(_, name, ..)| *name));
@@ -259,7 +263,7 @@ impl Report {
         table
     }
 
-    /// The report: a summary, then for each load all its figures and percentile curves.
+    /// Renders the HTML report: a summary, and then the figures and percentile curves of each load.
     pub fn html(&self, command: &str) -> String {
         let title = "detsim bench process";
         let ratios = self.ratios();
@@ -298,7 +302,8 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Rounds of a second with a hundred calls, of 1 to 100 ms. The second server takes less CPU.
+    /// Builds a report whose rounds last one second, and have a hundred calls that take 1 to 100
+    /// ms. The second server uses less CPU.
     fn report(rounds: u64) -> Report {
         let round = |cpu_ms| Round {
             latencies: (1..=100).map(|ms| ms * 1_000_000).collect(),

@@ -1,5 +1,5 @@
-//! Compares the settings that a benchmark has measured, and recommends one if the evidence bears
-//! that.
+//! Renders the results of `detsim bench --outages`. It compares election timeouts and heartbeat
+//! intervals, and recommends a setting if the measurements support one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::{answer, bench, interval, plots, rounded, show};
 use crate::cells;
 use crate::render::table::Table;
 
-/// The figures of a run without faults.
+/// The keys of the figures that a run without faults yields.
 const ELECTIONS: &str = "spurious_elections";
 const OBSERVED: &str = "observed_s";
 const COSTS: [&str; 2] = ["peer messages per request", "disk syncs per write, all members"];
 
-/// What the cells of a table may say besides a figure.
+/// Explains the words that a table shows in place of a number.
 const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and `never` that service did not resume.";
 
 /// A cluster's timing configuration.
@@ -41,23 +41,23 @@ pub struct Setting {
 pub struct Fault {
     /// A description: `the leader is killed`.
     pub description: String,
-    /// What it hits, which decides what is measured.
+    /// The target of the fault, which determines what is measured.
     pub kind: FaultKind,
 }
 
-/// What a fault hits.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// A member with a given role. The metric is the write outage.
     Member,
-    /// A zone. The write outage is reported apart for the runs in which the zone had the leader.
+    /// A whole zone. The write outage is reported separately for runs with the leader in that zone.
     Zone,
     /// A member that goes down and returns. The metric is its catch-up time.
     Absence,
 }
 
 impl Fault {
-    /// The names of its figures. Each run gives one of them.
+    /// The names of the figures that this fault can yield. Each run yields exactly one of them.
     fn names(&self) -> Vec<String> {
         let description = &self.description;
         match self.kind {
@@ -69,7 +69,8 @@ impl Fault {
         }
     }
 
-    /// The figure of a run with this fault, in nanoseconds; `None` if service never resumed.
+    /// Measures a run with this fault. The map has at most one entry, in nanoseconds. Its value is
+    /// `None` if service never resumed.
     pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
         let figure = |recovery: Recovery| {
             let name = usize::from(self.kind == FaultKind::Zone && !recovery.hits_leader);
@@ -81,7 +82,8 @@ impl Fault {
     }
 }
 
-/// The elections and the costs of a run that had no fault for so long.
+/// Measures the elections and the costs per request of a run that had no fault for the time
+/// `lasts`.
 pub fn fault_free_figures(
     run: &RunRecord,
     lasts: Duration,
@@ -103,13 +105,14 @@ pub fn fault_free_figures(
 pub struct Report {
     /// The settings compared.
     pub settings: Vec<Setting>,
-    /// The runs of each. Their requests are those of the runs without faults.
+    /// The measurements of each setting. Their `requests` come only from the runs without faults.
     pub subjects: Vec<Subject>,
     /// The faults injected. Settings are ranked by the first.
     pub faults: Vec<Fault>,
-    /// A setting may have less than one spurious election in this time. `None` asks for no advice.
+    /// A setting is stable if it has less than one spurious election in this time. With `None`, the
+    /// report gives no advice.
     pub tolerated: Option<Duration>,
-    /// The server and the verdicts, also of the runs that measured nothing.
+    /// The server and the verdicts of all runs, including those that yielded no measurement.
     pub tally: Tally,
 }
 
@@ -139,7 +142,7 @@ impl Setting {
     }
 }
 
-/// The spurious elections of a setting, and for how long it was observed.
+/// The number of spurious elections of a setting, and the time for which it was observed.
 fn observed(subject: &Subject) -> (u64, Duration) {
     let [elections, seconds] =
         [ELECTIONS, OBSERVED].map(|key| subject.samples(key).iter().sum::<f64>());
@@ -161,7 +164,8 @@ impl Report {
         self.subjects[setting].estimate(&self.faults.first()?.names()[0])
     }
 
-    /// The settings that serve the load and recover from the first fault, the quickest first.
+    /// The indices of the settings that sustain the load and recover from the first fault, sorted
+    /// by their write outage.
     pub fn candidates(&self) -> Vec<usize> {
         let serving = (0..self.settings.len())
             .filter(|setting| self.subjects[*setting].shortfall().is_none());
@@ -172,7 +176,8 @@ impl Report {
         ranked.into_iter().map(|(_, setting)| setting).collect()
     }
 
-    /// Whether a setting is shown to have tolerably few elections, or too many; `None` if neither.
+    /// Whether a setting's rate of spurious elections is below the tolerated rate, with 95%
+    /// confidence. Returns `None` if the observation was too short to decide.
     pub fn is_stable(&self, setting: usize) -> Option<bool> {
         let (elections, time) = observed(&self.subjects[setting]);
         is_rarer(elections, time.div_duration_f64(self.tolerated?))
@@ -211,7 +216,7 @@ impl Report {
         advice
     }
 
-    /// The outages and the costs of a setting.
+    /// A table of the outages and the costs per request of one setting.
     fn table(&self, subject: &Subject) -> Table {
         let mut table = Table::new([""]).numbers(["runs", "median", "95% interval", "max"]);
         for name in self.faults.iter().flat_map(Fault::names).chain(COSTS.map(str::to_owned)) {
@@ -248,17 +253,17 @@ impl Report {
         Layout::new(parts, &self.subjects, &self.tally)
     }
 
-    /// For a terminal.
+    /// Renders the report for a terminal.
     pub fn text(&self) -> String {
         self.layout().text()
     }
 
-    /// The advice, and the figures of every run.
+    /// Renders the advice and the figures of every run as JSON.
     pub fn json(&self) -> String {
         format!("{:#}\n", json!({"advice": self.advice(), "subjects": self.subjects}))
     }
 
-    /// The HTML report, with the distribution of each figure.
+    /// Renders the HTML report, which also plots the distribution of each figure.
     pub fn html(&self, command: &str) -> String {
         let curves = |name: &str| {
             let samples = |subject: &Subject| {

@@ -19,7 +19,8 @@ use crate::render::table::Table;
 use crate::summary::tally_section;
 
 impl Report<'_> {
-    /// The self-contained report. `runs` is the relative path of the report of the night's runs.
+    /// Renders the self-contained HTML report. `runs` is the relative path of the report that lists
+    /// the individual runs.
     pub fn html(&self, runs: &str) -> String {
         let night = self.tonight();
         let (red, muted): (Vec<_>, Vec<_>) =
@@ -97,7 +98,7 @@ impl Report<'_> {
         } }
     }
 
-    /// A plot of one value for each recent night, on an axis that begins at zero.
+    /// Plots one value for each recent nightly run, on an axis that begins at zero.
     fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
         let nights = self.recent();
         let most = largest(values, 0.0);

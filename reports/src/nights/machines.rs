@@ -1,4 +1,5 @@
-//! A night for programs: as JSON, as JUnit XML, and as annotations of GitHub Actions.
+//! Renders a nightly run in machine-readable formats: JSON, JUnit XML, and annotations for GitHub
+//! Actions.
 
 use detsim_results::nights::{failure_histories, test_title, verdict};
 
@@ -8,8 +9,8 @@ use crate::junit::CaseResult::{Failed, Passed, Skipped};
 use crate::junit::{self, Case};
 
 impl Report<'_> {
-    /// JSON: the night's record, which can replace a damaged one in the archive, its verdict, and
-    /// each failure's status.
+    /// Renders the nightly run's record, its verdict and the status of each failure as JSON. The
+    /// record is complete, so it can replace a damaged one in the archive.
     pub fn json(&self) -> String {
         let failures = failure_histories(self.nights).into_iter().map(|history| {
             serde_json::json!({
@@ -36,8 +37,9 @@ impl Report<'_> {
         format!("{text:#}\n")
     }
 
-    /// JUnit XML, with a case for each scenario and for each of tonight's failures. A muted failure
-    /// is skipped. Some case fails exactly if the night is red.
+    /// Renders JUnit XML with a test case for each scenario and for each of tonight's failures. A
+    /// muted failure is a skipped case. At least one case fails if and only if the nightly run is
+    /// red.
     pub fn junit(&self) -> String {
         let night = self.tonight();
         let failures = self.failures();

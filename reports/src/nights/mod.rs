@@ -1,5 +1,5 @@
-//! The report of a nightly run, as text, Markdown, JSON, JUnit and a report. Each begins with what
-//! is new and what to do about it, and then shows the trends.
+//! Renders the report of a nightly run as text, Markdown, JSON, JUnit XML and HTML. The readable
+//! formats begin with the failures and what to do about them, and then show the trends.
 
 mod html;
 mod machines;
@@ -15,16 +15,16 @@ use detsim_results::nights::Night;
 pub use self::text::Format;
 pub use self::trends::{describe_change, subject};
 
-/// The last of some nights.
+/// The report of the latest nightly run, in the context of the earlier ones.
 #[derive(Clone, Debug)]
 pub struct Report<'a> {
-    /// All nights, oldest first; at least one.
+    /// All nightly runs, oldest first. There must be at least one.
     pub nights: &'a [Night],
-    /// The shard, `3/8`, if the last night has only its runs so far.
+    /// The shard, such as `3/8`, if the latest nightly run so far contains only that shard's runs.
     pub shard: Option<String>,
     /// The path of the file of muted failures.
     pub file: &'a str,
-    /// What is wrong with that file: its typos and stale lines.
+    /// Warnings about typos and stale lines in the file of muted failures.
     pub warnings: Vec<String>,
     /// The line coverage of a real server, if tonight's runs have measured it.
     pub code: Option<&'a CodeCoverage>,

@@ -1,5 +1,5 @@
-//! The sentences that all forms of a night's report share: its verdict, its failures, what to do
-//! about them, and what else has changed.
+//! Writes the sentences that all formats of the nightly report share: the verdict, the failures,
+//! what to do about them, and what else has changed.
 
 use detsim_record::words::{and, counted, seconds};
 use detsim_results::nights::{
@@ -8,17 +8,17 @@ use detsim_results::nights::{
 
 use super::Report;
 
-/// How many scenarios a sentence names.
+/// The maximum number of scenarios that one sentence names.
 const NAMED_MAX: usize = 5;
 
-/// A failure's signature, and where it has occurred.
+/// The title of a failure: its signature and the scenario in which it occurred.
 pub(super) fn title(history: &FailureHistory<'_>) -> String {
     let test = &history.failure.test;
     let signature = history.name.strip_suffix(&format!(" in {test}")).unwrap_or(history.name);
     format!("{signature} in {}", test_title(test))
 }
 
-/// What is notable about a failure that has occurred tonight, in one word.
+/// Classifies one of tonight's failures as `muted`, `recurring`, `worse`, `new` or `ongoing`.
 pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
     match (history.state, history.lapse) {
         _ if !history.is_red => "muted",
@@ -29,7 +29,7 @@ pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
     }
 }
 
-/// What has gone wrong. If a mute has lapsed, the reason for that is the news, and comes first.
+/// Explains a failure. If its mute no longer applies, the text begins with the reason for that.
 pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
     let failure = history.failure;
     let mut text = match history.lapse {
@@ -42,7 +42,7 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
         }
     };
     text += &failure.explanation;
-    // A mute covers them all, so its author must see them all.
+    // A mute covers every failed statement, so the user must see all of them before adding it.
     if failure.expectations.len() > 1 && !history.name.starts_with(REGRESSION) {
         let statements = failure.expectations.keys().map(|statement| format!("`{statement}`"));
         text += &format!(" These statements have failed: {}.", and(statements.collect()));
@@ -51,21 +51,21 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
 }
 
 impl<'a> Report<'a> {
-    /// The failures that have occurred tonight. Those that make it red come first, the new ones
-    /// before the others.
+    /// The failures that occurred tonight. Unmuted failures come first, and new ones before old
+    /// ones.
     pub(super) fn failures(&self) -> Vec<FailureHistory<'a>> {
         let mut all = failure_histories(self.nights);
         all.retain(|history| history.state.is_seen());
         all
     }
 
-    /// `Night 3`, or `Night 3, shard 1/4`.
+    /// The name of the nightly run, such as `Night 3` or `Night 3, shard 1/4`.
     pub(super) fn name(&self) -> String {
         let shard = self.shard.as_ref().map(|shard| format!(", shard {shard}")).unwrap_or_default();
         format!("Night {}{shard}", self.tonight().number)
     }
 
-    /// What has decided the verdict: `1 new failure and 2 muted failures`, or `no failure`.
+    /// The reason for the verdict, such as `1 new failure and 2 muted failures` or `no failure`.
     pub(super) fn outcome(&self) -> String {
         let failures = self.failures();
         let counts =
@@ -83,7 +83,7 @@ impl<'a> Report<'a> {
         format!("{}: {}, {}", self.name(), super::trends::colour(self.nights), self.outcome())
     }
 
-    /// How much was run, as named figures.
+    /// The number of runs, the seeds, the CPU time and the commit, each with its label.
     pub(super) fn extent(&self) -> Vec<(&'static str, String)> {
         let night = self.tonight();
         let mut figures = vec![("runs", night.runs().to_string())];
@@ -95,7 +95,8 @@ impl<'a> Report<'a> {
         figures
     }
 
-    /// Since when and how often a failure of tonight occurs, and why it is muted.
+    /// Says when one of tonight's failures was first seen, how many runs it failed, and why it is
+    /// muted.
     pub(super) fn status(&self, history: &FailureHistory<'_>) -> String {
         let tonight = self.tonight();
         let runs = tonight.runs_of(&history.failure.test);
@@ -116,8 +117,8 @@ impl<'a> Report<'a> {
         text + &reason.map(|reason| format!(" Muted: {reason}")).unwrap_or_default()
     }
 
-    /// What makes the next night green, and the lines that mute tonight's failures; `None` if no
-    /// failure is red.
+    /// Returns instructions for making the next nightly run green, and the lines that would mute
+    /// tonight's failures. Returns `None` if there is no unmuted failure.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
         let lines = Vec::from_iter(red.map(|history| history.mute()));
@@ -133,7 +134,8 @@ impl<'a> Report<'a> {
         ))
     }
 
-    /// Sentences on the failures that have not occurred tonight, and on tests that came or went.
+    /// Describes the earlier failures that did not occur tonight, and the tests that were added or
+    /// removed.
     pub(super) fn other_news(&self) -> Vec<String> {
         let (tonight, earlier) =
             self.nights.split_last().expect("a report has at least one nightly run");
@@ -170,7 +172,7 @@ impl<'a> Report<'a> {
         news
     }
 
-    /// One sentence on what the runs have reached.
+    /// Summarizes the coverage of tonight's runs.
     pub(super) fn coverage(&self) -> String {
         let night = self.tonight();
         let goals = night.coverage.goals.len();
@@ -187,7 +189,8 @@ impl<'a> Report<'a> {
     }
 }
 
-/// A sentence on the tests that have run in one night and not in the other, if there are any.
+/// Lists, after the prefix `what`, the tests that ran in `night` but not in `other`. Returns `None`
+/// if there are none.
 fn only_tests(what: &str, night: &Night, other: &Night) -> Option<String> {
     let tests =
         night.tests.keys().filter(|test| night.runs_of(test) > 0 && other.runs_of(test) == 0);

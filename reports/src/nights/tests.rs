@@ -7,7 +7,7 @@ use super::*;
 
 const BUG: &[(&str, u64)] = &[("bug", 10)];
 
-/// Nights of 1000 generated runs each, given as failures with their numbers of failed runs.
+/// Builds nightly runs of 1000 generated runs each, from their failures and numbers of failed runs.
 fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
     let explanation = "a write of `k` was <lost>";
     let command = "detsim replay swarm --seed 7";
@@ -37,7 +37,7 @@ fn report(nights: &[Night]) -> Report<'_> {
     Report { nights, shard: None, file: "muted.txt", warnings: Vec::new(), code: None }
 }
 
-/// `X` for each red night, `.` for each green one.
+/// Returns `X` for each red nightly run, and `.` for each green one.
 fn verdicts(nights: &[Night]) -> String {
     let mark = |count| if verdict(&nights[..count]) == Verdict::Passed { '.' } else { 'X' };
     (1..=nights.len()).map(mark).collect()
@@ -64,7 +64,7 @@ fn a_mute_ends_when_its_failure_is_resolved_and_a_new_line_mutes_the_return() {
     assert_eq!(states(&nights[..4]), [("bug", FailureStatus::Back)]);
     mute(&mut nights[5..], "bug", "it is back");
     assert_eq!(verdicts(&nights), "X..XX.");
-    // A line that was written after the fix is no more about the return than an older one.
+    // A mute does not cover the failure's return, even if it was added after the fix.
     nights.iter_mut().take(3).for_each(|night| night.muted.clear());
     assert_eq!(verdicts(&nights), "XX.XX.");
 }

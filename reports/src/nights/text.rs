@@ -1,4 +1,4 @@
-//! A night as text for a terminal, and as Markdown for the summary of a CI job.
+//! Renders a nightly run as text for a terminal, or as Markdown for the summary of a CI job.
 
 use detsim_measure::benchmark::Unit;
 use detsim_record::words::counted;
@@ -14,20 +14,21 @@ use crate::render::table::{Table, markdown_text};
 use crate::summary::{LIMITS, tally_lines};
 use crate::sweep::code;
 
-/// How many nights fit into a line.
+/// The maximum number of nightly runs in a sparkline.
 const WIDTH: usize = 30;
 
-/// Who reads a text.
+/// The output format of a textual report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A terminal.
+    /// Plain text for a terminal.
     Plain,
     /// GitHub Flavored Markdown.
     Markdown,
 }
 
 impl Format {
-    /// A sentence, in which the parts between backticks are code.
+    /// Escapes a sentence for this format. The parts between backticks are code, and stay as they
+    /// are.
     fn prose(self, text: &str) -> String {
         let parts = text.split('`').enumerate().map(|(index, part)| match self {
             Format::Markdown if index % 2 == 0 => markdown_text(part),
@@ -61,7 +62,7 @@ impl Format {
 }
 
 impl Report<'_> {
-    /// The night as a text. That for a terminal has only what its reader can act on.
+    /// Renders the report. The plain format omits the coverage and the notes that need no action.
     pub fn text(&self, format: Format) -> String {
         let night = self.tonight();
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
@@ -97,7 +98,8 @@ impl Report<'_> {
             tested.push(format!("the report has {notes} under \"{LIMITS}\""));
         }
         text += &format.list(HEADING, &tested);
-        // Whoever gives a patch has asked which of its lines ran.
+        // A user who passes a patch wants to know which of its lines ran, so both formats show
+        // that.
         let patch = self.code.filter(|lines| lines.changed.is_some()).map(code::summary);
         text.extend(
             patch.map(|summary| format.code(&Vec::from_iter(summary.lines().map(str::to_owned)))),
@@ -116,7 +118,7 @@ impl Report<'_> {
         text
     }
 
-    /// A sparkline for the verdicts, the number of failures, and each measured time.
+    /// A table of sparklines for the verdicts, the number of failures, and each measured latency.
     fn trends(&self, format: Format) -> Table {
         let skipped = self.recent().len().saturating_sub(WIDTH);
         let nights = &self.recent()[skipped..];
@@ -147,7 +149,7 @@ impl Report<'_> {
     }
 }
 
-/// A bar for each value, and a gap where there is none. Only zero gets the lowest.
+/// Draws a bar for each value, and a space for each missing one. Only zero gets the lowest bar.
 fn sparkline(values: &[Option<f64>]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let most = largest(values, 1.0);

@@ -1,4 +1,4 @@
-//! What the latest nights have found and measured, as series of numbers.
+//! Extracts time series of failures and measurements from the recent nightly runs.
 
 use detsim_measure::benchmark::{COMPARED, Change, Figure, Run, Subject, Unit};
 use detsim_record::Verdict;
@@ -7,24 +7,24 @@ use detsim_results::nights::{Measured, Night, verdict};
 use super::Report;
 use crate::measured::show;
 
-/// How many nights a trend shows.
+/// The maximum number of nightly runs that a trend shows.
 const NIGHTS_MAX: usize = 60;
 
-/// A figure of a measured test over the nights.
+/// The trend of one performance figure of one test.
 pub(super) struct Series {
     pub figure: Figure,
-    /// Its median in each of the recent nights that has one.
+    /// The figure's median in each recent nightly run, or `None` where it was not measured.
     pub medians: Vec<Option<f64>>,
 }
 
-/// A measurement in the form in which benchmarks are compared.
+/// Converts a nightly measurement into a `Subject`, so that `benchmark::compare` accepts it.
 pub fn subject(measured: &Measured) -> Subject {
     let runs =
         measured.runs.iter().map(|figures| Run { figures: figures.clone(), ..Run::default() });
     Subject { runs: runs.collect(), ..Subject::default() }
 }
 
-/// `write p99 went from 5ms to 8ms`.
+/// Describes a change, as in `write p99 went from 5ms to 8ms`.
 pub fn describe_change(change: &Change) -> String {
     let Figure { name, unit, .. } = change.figure;
     let [then, now] = change.estimates.map(|estimate| show(unit, estimate.median));
@@ -32,7 +32,7 @@ pub fn describe_change(change: &Change) -> String {
     format!("{name}{rate} went from {then} to {now}")
 }
 
-/// The colour of the last of these nights.
+/// Returns `green` if the last of these nightly runs passed, and otherwise `red`.
 pub(super) fn colour(nights: &[Night]) -> &'static str {
     if verdict(nights) == Verdict::Passed { "green" } else { "red" }
 }
@@ -48,18 +48,19 @@ impl<'a> Report<'a> {
         self.recent().iter().map(|night| Some(night.failures.len() as f64)).collect()
     }
 
-    /// The nights that trends show.
+    /// The nightly runs that trends show, oldest first.
     pub(super) fn recent(&self) -> &'a [Night] {
         &self.nights[self.nights.len().saturating_sub(NIGHTS_MAX)..]
     }
 
-    /// The colour of each of those.
+    /// The colour (`green` or `red`) of each recent nightly run.
     pub(super) fn colours(&self) -> Vec<&'static str> {
         let all = self.nights.len();
         (all - self.recent().len()..all).map(|last| colour(&self.nights[..=last])).collect()
     }
 
-    /// The figures of a measured test, except those that are always zero, as errors usually are.
+    /// The trends of a measured test. Figures that are always zero, as errors usually are, are
+    /// omitted.
     pub(super) fn series(&self, test: &str) -> Vec<Series> {
         let subjects =
             Vec::from_iter(self.recent().iter().map(|night| night.measured.get(test).map(subject)));

@@ -1,5 +1,5 @@
-//! Describes a backup: what it holds, or what is wrong with it. It shows key prefixes, but no full
-//! key and no value.
+//! Describes the contents of a backup, or why it is unusable. To protect the user's data, it shows
+//! only prefixes of keys, and no values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,23 +15,23 @@ use detsim_record::words::counted;
 /// How many prefixes the report lists.
 const PREFIXES_MAX: usize = 20;
 
-/// What is wrong with a backup.
+/// The reason why a backup is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
-    /// One word: `truncated`, `compressed`, `encrypted`, `foreign`, `damaged`.
+    /// The kind of flaw: `truncated`, `compressed`, `encrypted`, `foreign` or `damaged`.
     pub kind: &'static str,
-    /// The evidence.
+    /// What was observed in the file.
     pub what: String,
     /// What to do, as a sentence.
     pub advice: String,
 }
 
-/// What a backup holds.
+/// Statistics about the contents of a backup.
 #[derive(Clone, Debug)]
 pub struct Content {
     /// The size of the file.
     pub size_bytes: u64,
-    /// Its newest revision.
+    /// The newest revision in the backup.
     pub revision: i64,
     /// Keys that exist at that revision.
     pub live_keys: u64,
@@ -39,15 +39,16 @@ pub struct Content {
     pub changes: u64,
     leases: u64,
     version: Option<String>,
-    /// Prefixes with their live keys and the bytes of their values, the largest first.
+    /// Key prefixes, each with its number of live keys and the total bytes of their values. The
+    /// prefix with the most keys comes first.
     prefixes: Vec<(String, (u64, u64))>,
 }
 
 impl Content {
-    /// Counts what a file of this size holds.
+    /// Computes the statistics of an imported backup whose file has `size_bytes` bytes.
     pub fn of(imported: &Imported, size_bytes: u64) -> Content {
         let mut live: BTreeMap<&[u8], usize> = BTreeMap::new();
-        // A revision bump leaves a row without a key.
+        // A restore with `--bump-revision` leaves a row that has no key.
         for change in imported.changes.iter().filter(|change| !change.kv.key.is_empty()) {
             let key = &*change.kv.key.0;
             if change.is_delete {
@@ -111,7 +112,7 @@ impl Content {
     }
 }
 
-/// `size 41 kB, revision 2, live keys 100, …`.
+/// Formats the statistics in one line: `size 41 kB, revision 2, live keys 100, …`.
 impl fmt::Display for Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let measurements =
@@ -120,7 +121,7 @@ impl fmt::Display for Content {
     }
 }
 
-/// A key's first two directories: `/registry/pods/`.
+/// The first two path components of a key, such as `/registry/pods/`.
 fn prefix(key: &[u8]) -> &[u8] {
     let ends = (1..key.len()).filter(|at| key[*at] == b'/');
     ends.take(2).last().map_or(&[], |end| &key[..=end])

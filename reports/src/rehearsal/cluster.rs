@@ -1,4 +1,4 @@
-//! The cluster as a rehearsal has understood it.
+//! Describes the cluster's configuration as the rehearsal read it from the user's files.
 
 use maud::{Markup, html};
 use serde::Serialize;
@@ -10,38 +10,38 @@ const OVERVIEW: [(&str, &str); 3] = [
     ("data-dir", "data"),
 ];
 
-/// The whole cluster.
+/// The configuration of the whole cluster.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Cluster {
-    /// Its size and its launcher.
+    /// A line that gives the number of members and says what starts them.
     pub summary: String,
-    /// Its members.
+    /// The settings of each member.
     pub members: Vec<MemberSettings>,
     /// What is assumed or not known, in sentences.
     pub notes: Vec<String>,
 }
 
-/// One member.
+/// The configuration of one member.
 #[derive(Clone, Debug, Serialize)]
 pub struct MemberSettings {
-    /// Its own name.
+    /// The member's name.
     pub name: String,
-    /// How it is known: `read from etcd.service`.
+    /// Where its configuration comes from: `read from etcd.service`.
     pub source: String,
     /// The settings that etcd gets.
     pub settings: Vec<KnownSetting>,
 }
 
-/// One setting.
+/// One setting of a member, with the origin of its value.
 #[derive(Clone, Debug, Serialize)]
 pub struct KnownSetting {
-    /// Its flag, without dashes.
+    /// The flag's name, without dashes.
     pub flag: String,
-    /// Its value.
+    /// The flag's value.
     pub value: String,
-    /// `read`, `derived`, `assumed` or `default`.
+    /// How the value is known: `read`, `derived`, `assumed` or `default`.
     pub origin: &'static str,
-    /// The file and the line, if it was read.
+    /// The file and line that set the value, if it was read from a file.
     pub place: Option<String>,
 }
 
@@ -67,7 +67,7 @@ impl MemberSettings {
 }
 
 impl Cluster {
-    /// What `--dry-run` shows before the scenario.
+    /// Renders the overview that `--dry-run` prints before the scenario.
     pub fn text(&self) -> String {
         let lines = self.members.iter().map(MemberSettings::overview).chain(self.notes.clone());
         format!(

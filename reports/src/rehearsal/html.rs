@@ -1,4 +1,4 @@
-//! The report of a rehearsal.
+//! Renders the HTML report of a rehearsal.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn decision(decision: &Decision) -> Markup {
     } }
 }
 
-/// The track is half as long again as the limit.
+/// Draws a step's outage as a bar. The full width represents 1.5 times the limit.
 fn bar(row: &Row, limit: Duration) -> Markup {
     let Some(outage) = row.outage else { return html! { td {} td {} } };
     let share = outage.share(limit);
@@ -82,7 +82,8 @@ impl Report {
         } }
     }
 
-    /// The table of the steps that need attention, or of the others.
+    /// Renders a table of the steps that need attention or, if `need_attention` is false, of those
+    /// that passed or were skipped.
     fn steps(&self, need_attention: bool) -> Markup {
         let is_meant = |(row, after): &&(Row, Option<&Row>)| {
             (row.outcome.max(after.unwrap_or(row).outcome) > Outcome::Passed) == need_attention
@@ -138,7 +139,7 @@ impl Report {
         }
     }
 
-    /// The self-contained report.
+    /// Renders the self-contained HTML report.
     pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
         let worst = self.worst();

@@ -1,5 +1,8 @@
-//! Reports a rehearsal as text, HTML, JSON and JUnit: the decisions, the worst first, and then what
-//! clients saw in each step, before the patch and after it.
+//! Renders the results of a rehearsal, in which detsim runs the user's own configuration through a
+//! series of failures ("steps"). The formats are text, HTML, JSON and JUnit XML.
+//!
+//! A report lists the recommended actions, the most urgent first. It then shows what clients saw in
+//! each step, before and after the recommended patch.
 
 mod backup;
 mod cluster;
@@ -18,61 +21,62 @@ pub use self::backup::{Content, Flaw};
 pub use self::cluster::{Cluster, KnownSetting, MemberSettings};
 use crate::junit::{self, Case, CaseResult};
 
-/// All that a rehearsal found.
+/// The results of a rehearsal.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// What was rehearsed: the files that the user named.
     pub subject: String,
     /// Facts about the rehearsal, such as its servers, each with its name.
     pub facts: Vec<(&'static str, String)>,
-    /// The steps, in order.
+    /// The result of each step with the user's files, in the order of execution.
     pub rows: Vec<Row>,
-    /// The same with the advised changes; none if those were not rehearsed.
+    /// The result of each step with the recommended changes. It is empty if they were not
+    /// rehearsed.
     pub after: Vec<Row>,
-    /// The cluster as detsim read it from your files.
+    /// The cluster's configuration as it was read from the files.
     pub cluster: Cluster,
-    /// How the change that the user has named went, if there is one.
+    /// The result of rolling out the change that the user asked to rehearse, if there is one.
     pub rollout: Option<Rollout>,
-    /// What the rehearsal could not see.
+    /// The risks that the rehearsal could not check.
     pub unseen: Vec<Unseen>,
-    /// What to do, the most urgent first.
+    /// The recommended actions, the most urgent first.
     pub decisions: Vec<Decision>,
-    /// The advised changes, if they were rehearsed.
+    /// The patch with the recommended changes, if they were rehearsed.
     pub patch: Option<Patch>,
-    /// What else is worth knowing or running, in sentences.
+    /// Further hints for the operator, in sentences.
     pub notes: Vec<String>,
     /// How the simulated cluster differs from the user's, in sentences.
     pub changes: Vec<String>,
-    /// All files that were read.
+    /// The paths of all files that were read.
     pub read: Vec<String>,
-    /// What the backup holds, if one was given and can be read.
+    /// Statistics about the backup, if one was given and is readable.
     pub backup: Option<Content>,
-    /// All runs.
+    /// The servers and verdicts of all runs.
     pub tally: Tally,
 }
 
-/// One thing to do. All its texts are sentences, with code between backticks.
+/// An action that the rehearsal recommends. Its texts are sentences, with code between backticks.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Decision {
-    /// What it is.
+    /// The action, as an imperative sentence.
     pub title: String,
-    /// The worst that it makes of a step.
+    /// The worst outcome among the steps that call for this action.
     pub outcome: Outcome,
-    /// Without it, acknowledged writes were lost.
+    /// Whether a step lost acknowledged writes without this action.
     pub loses_data: bool,
-    /// Why it is needed.
+    /// The reasons why the action is needed.
     pub reasons: Vec<Located>,
-    /// The steps that show it.
+    /// The names of the steps that revealed the problem.
     pub steps: Vec<&'static str>,
-    /// Its changes that are in the patch.
+    /// The edits for this action that the patch contains.
     pub patched: Vec<Located>,
-    /// Those that are not.
+    /// The edits that the operator must make by hand.
     pub by_hand: Vec<Located>,
-    /// What an operator must do besides.
+    /// Further instructions for the operator.
     pub procedure: Vec<Located>,
-    /// It showed only after other changes were made.
+    /// Whether the problem appeared only after other recommended changes were applied.
     pub follows_patch: bool,
-    /// It did not show in the last rehearsal with the changes.
+    /// Whether the problem was gone in the last rehearsal with the changes.
     pub is_fixed: bool,
 }
 
@@ -81,7 +85,7 @@ impl Decision {
         if self.loses_data { "data loss" } else { self.outcome.words().0 }
     }
 
-    /// Its lines below the title, each with a word for its kind.
+    /// The lines below the title, each with a label such as `why` or `patch`.
     fn lines(&self) -> Vec<(&'static str, Located)> {
         let kinds = [
             ("why", &self.reasons),
@@ -101,7 +105,7 @@ impl Decision {
         all
     }
 
-    /// Its title, with what a rehearsal of it has shown.
+    /// The title, followed by whether the action fixed the problem when it was rehearsed.
     fn heading(&self) -> String {
         let result = match (self.is_fixed, self.patched.is_empty()) {
             (true, _) => " Rehearsed: that fixes it.",
@@ -112,41 +116,43 @@ impl Decision {
     }
 }
 
-/// How a change of a running cluster has gone.
+/// The result of rolling out a change to a running cluster.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rollout {
-    /// The rest of a sentence about the change: `is safe. The longest outage took 1.2 s.`
+    /// The result, as the predicate of a sentence about the change: `is safe. The longest outage
+    /// took 1.2 s.`
     pub verdict: String,
-    /// Its run has passed, and it makes no step fail.
+    /// Whether the rollout passed, and the change makes no other step fail.
     pub is_safe: bool,
-    /// What an operator does, in order. It is empty if that has failed.
+    /// The instructions for the operator, in order. They are empty if the rollout failed.
     pub steps: Vec<String>,
 }
 
 /// Something that matters to a real cluster, and that the rehearsal has not checked.
 #[derive(Clone, Debug, Serialize)]
 pub struct Unseen {
-    /// What it is, in sentences that may begin with a place in a file.
+    /// A description of the risk, which may begin with a file and line.
     pub what: String,
     /// How the operator can check it, in sentences.
     pub check: String,
 }
 
-/// The advised changes to the user's files.
+/// The recommended changes to the user's files.
 #[derive(Clone, Debug, Serialize)]
 pub struct Patch {
-    /// The unified diff, relative to the report.
+    /// The path of the unified diff, relative to the report.
     pub file: &'static str,
-    /// The command that applies it; `None` if all changes must be made by hand.
+    /// The command that applies the diff, or `None` if all changes must be made by hand.
     pub command: Option<String>,
-    /// Some members were derived, so it lacks their files.
+    /// Whether the diff misses some members, because the user gave no files for them.
     pub is_partial: bool,
-    /// How a running cluster got it; `None` if the unchanged files start none.
+    /// The result of rolling out the patch. It is `None` if no cluster starts from the unchanged
+    /// files.
     pub rollout: Option<Rollout>,
 }
 
 impl Patch {
-    /// What an operator does with it, in order.
+    /// Says whether the patch is safe to roll out, followed by the instructions for doing so.
     fn sentences(&self) -> Vec<String> {
         let (verdict, steps) = match &self.rollout {
             Some(rollout) => (&*rollout.verdict, &rollout.steps[..]),
@@ -172,19 +178,19 @@ impl Patch {
 /// The longest time in which clients were not served.
 #[derive(Clone, Copy, Debug)]
 pub struct Downtime {
-    /// Its length.
+    /// The length of the outage.
     pub lasts: Duration,
-    /// They were served again in the end.
+    /// Whether service resumed before the run ended.
     pub has_ended: bool,
 }
 
 impl Downtime {
-    /// That of some outages.
+    /// The longest outage in a summary of outages.
     pub fn of(outages: OutageSummary) -> Downtime {
         Downtime { lasts: outages.longest.lasts, has_ended: !outages.has_open }
     }
 
-    /// Its length, or that it never ended.
+    /// Formats the length, or returns `never ended`.
     pub fn words(self) -> String {
         match self.lasts.as_nanos() as u64 {
             _ if !self.has_ended => "never ended".to_owned(),
@@ -193,7 +199,7 @@ impl Downtime {
         }
     }
 
-    /// Its share of a limit; infinite if it never ended.
+    /// The length as a fraction of `limit`. It is infinite if the outage never ended.
     fn share(self, limit: Duration) -> f64 {
         if self.has_ended { self.lasts.div_duration_f64(limit) } else { f64::INFINITY }
     }
@@ -203,16 +209,16 @@ impl Downtime {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It does not apply to this cluster, or an earlier step failed.
+    /// The step does not apply to this cluster, or an earlier step failed.
     #[default]
     Skipped,
     /// Nothing went wrong.
     Passed,
-    /// It failed, and the user has allowed that.
+    /// The step failed, and the user has allowed it to fail.
     Allowed,
-    /// Nothing went wrong, but the user should look at it.
+    /// The step passed, but found something that the user should review.
     Warning,
-    /// Its run could not be completed or judged.
+    /// The step's run could not be completed, or its result is inconclusive.
     Undecided,
     /// Data was lost, or the cluster did not do what the step requires.
     Failed,
@@ -224,7 +230,7 @@ impl Outcome {
         [Failed, Undecided, Warning, Allowed, Passed, Skipped]
     };
 
-    /// Its word, and its class on a report.
+    /// The outcome's name, and its CSS class in the HTML report.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Outcome::Skipped => ("skipped", "rest"),
@@ -237,41 +243,43 @@ impl Outcome {
     }
 }
 
-/// One step.
+/// The result of one step of a rehearsal.
 #[derive(Clone, Debug, Default)]
 pub struct Row {
-    /// Its name on the command line: `power-loss`.
+    /// The step's name on the command line, such as `power-loss`.
     pub name: &'static str,
-    /// What is done in it, as a sentence.
+    /// What the step does to the cluster, as a sentence.
     pub story: String,
-    /// How it ended.
+    /// How the step ended.
     pub outcome: Outcome,
-    /// What happened and what clients saw, in sentences; or why it was skipped.
+    /// Sentences on what happened and what clients saw, or on why the step was skipped.
     pub seen: Vec<String>,
-    /// What an operator can learn from it although it has passed, in sentences.
+    /// A hint for the operator about a step that passed.
     pub note: Option<String>,
-    /// The outages of the cluster.
+    /// The longest outage of the cluster.
     pub outage: Option<Downtime>,
-    /// The longest that they may be; `None` in a step that takes the cluster down.
+    /// The longest acceptable outage. It is `None` for a step that takes the cluster down on
+    /// purpose.
     pub limit: Option<Duration>,
-    /// The outages of each class of request, by the name of the class.
+    /// The longest outage of each class of request, with the name of the class.
     pub outages: Vec<(&'static str, Downtime)>,
-    /// What was lost; `None` if nothing can be said.
+    /// The writes that were lost, or `None` if that is not known.
     pub lost: Option<Lost>,
-    /// Its worst run, if it has one.
+    /// The step's worst run, if the step was run.
     pub run: Option<Replay>,
-    /// It has failed for a mistake in the files that its run does not show.
+    /// Whether the step failed only because of a mistake in the files, which its run did not
+    /// reveal.
     pub is_found_by_reading: bool,
 }
 
 /// The writes that a step has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// None.
+    /// No write was lost.
     Nothing,
-    /// Those between a backup and its restore, of which clients made this many.
+    /// The writes between a backup and its restore were lost. The number is how many clients made.
     SinceBackup(usize),
-    /// Some that should have been kept.
+    /// Acknowledged writes that should have survived were lost.
     Acknowledged,
 }
 
@@ -299,7 +307,8 @@ pub struct Replay {
 }
 
 impl Row {
-    /// What clients saw. That includes the outage of each class of request, if any had one.
+    /// Describes what clients saw. If any outage was notable, it lists the outage of each class of
+    /// request.
     fn sentences(&self) -> Vec<String> {
         let mut sentences = self.seen.clone();
         if self.outages.iter().any(|(_, summary)| summary.lasts >= Outage::NOTABLE) {
@@ -343,7 +352,7 @@ impl Report {
         }
     }
 
-    /// Says that some advice is untested, if it is.
+    /// A warning that some advice was not rehearsed, or `None` if there is no such advice.
     fn caution(&self) -> Option<&'static str> {
         let is_untested = |decision: &Decision| {
             !decision.is_fixed
@@ -355,12 +364,14 @@ impl Report {
         )
     }
 
-    /// The same with the advised changes, if they were rehearsed.
+    /// The number of steps with each outcome after the recommended changes, if those were
+    /// rehearsed.
     fn verdict_after(&self) -> Option<String> {
         (!self.after.is_empty()).then(|| format!("with the changes: {}", count(&self.after)))
     }
 
-    /// Each step, with its repetition after the changes.
+    /// Pairs each step's result with its result after the recommended changes, if those were
+    /// rehearsed.
     fn pairs(&self) -> Vec<(Row, Option<&Row>)> {
         if self.after.is_empty() {
             return self.rows.iter().map(|row| (row.clone(), None)).collect();
@@ -372,7 +383,7 @@ impl Report {
         self.after.iter().map(|after| (before(after), Some(after))).collect()
     }
 
-    /// What reading and running have found for a step, in sentences.
+    /// The recommendations that a step led to, followed by what clients saw in it.
     fn findings(&self, row: &Row) -> Vec<String> {
         let own = self
             .decisions
@@ -381,7 +392,7 @@ impl Report {
         own.map(|decision| decision.title.clone()).chain(row.sentences()).collect()
     }
 
-    /// One JSON object. Paths are relative to the report's directory.
+    /// Renders the report as one JSON object. Paths are relative to the report's directory.
     pub fn json(&self) -> String {
         let outage = |Downtime { lasts, has_ended }| {
             let nanos = lasts.as_nanos() as u64;
@@ -420,7 +431,8 @@ impl Report {
         format!("{all:#}\n")
     }
 
-    /// A test case for each step. A warning fails only if `is_strict`.
+    /// Renders JUnit XML with a test case for each step. A warning is a failure only if
+    /// `is_strict`.
     pub fn junit(&self, is_strict: bool) -> String {
         let case = |row: &'_ Row| {
             let mut lines = self.findings(row);

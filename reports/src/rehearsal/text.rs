@@ -1,13 +1,14 @@
-//! A rehearsal in a terminal. What does not fit on one screen is left to the HTML report.
+//! Renders a rehearsal for a terminal. Whatever does not fit on one screen appears only in the HTML
+//! report.
 
 use detsim_record::Located;
 
 use super::{Decision, Outcome, Report};
 
-/// With the line about the cluster and the path of the report, that makes 25.
+/// The command adds a line about the cluster and one with the report's path, for a total of 25.
 const LINES_MAX: usize = 23;
 
-/// How much a line matters, from most to least.
+/// The importance of a line, from highest to lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Answer,
@@ -19,7 +20,7 @@ enum Rank {
 }
 
 impl Report {
-    /// What a terminal shows after the runs.
+    /// Renders the summary that is printed after the runs.
     pub fn text(&self) -> String {
         let mut lines = vec![(Rank::Answer, self.answer())];
         let steps = self.rollout.iter().flat_map(|rollout| &rollout.steps);

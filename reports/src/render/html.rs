@@ -14,8 +14,8 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 /// The script behind the buttons of [`command`].
 pub const COPY: &str = include_str!("copy.js");
 
-/// A self-contained HTML document. Its content security policy forbids external resources. Control
-/// and invisible characters are shown as code points.
+/// Builds a self-contained HTML document. Its content security policy forbids external resources.
+/// Control characters and invisible characters are shown as code points.
 pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
     let markup = html! {
         (DOCTYPE)
@@ -48,7 +48,7 @@ pub fn embedded(id: &str, data: &impl Serialize) -> Markup {
     html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
 }
 
-/// The text that `maud` escaped as `escaped`.
+/// Reverses the escaping that `maud` applies to text.
 pub fn unescape(escaped: &str) -> String {
     let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")];
     entities
@@ -84,12 +84,12 @@ pub fn address(path: &str) -> String {
     address
 }
 
-/// Named figures, as in a report's header.
+/// Renders labelled figures as a definition list, for the header of a report.
 pub fn measurements(measurements: &[(&str, String)]) -> Markup {
     html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
 }
 
-/// A sentence, in which the parts between backticks are code.
+/// Renders a sentence, with the parts between backticks as code.
 pub fn prose(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() {
         @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -116,7 +116,7 @@ pub fn command(text: &str) -> Markup {
     html! { p.command { code { (text) } button type="button" { "copy" } } }
 }
 
-/// A whole number with thin spaces between thousands.
+/// Formats a whole number with thin spaces between thousands.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

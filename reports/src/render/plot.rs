@@ -2,11 +2,11 @@
 
 use maud::{Markup, html};
 
-/// The plot's size, and the margins for axis labels.
+/// The plot's width and height in pixels, and the left and bottom margins for axis labels.
 const SIZE: (f64, f64) = (1_000.0, 220.0);
 const MARGIN: (f64, f64) = (52.0, 22.0);
 const TOP: f64 = 8.0;
-/// The most that a character of a label takes, in width and height.
+/// The maximum width and height of a label's character, in pixels.
 const CHARACTER: (f64, f64) = (7.0, 15.0);
 
 /// A plot. Coordinates are fractions of an axis: (0, 0) is bottom left, (1, 1) top right.
@@ -18,7 +18,7 @@ pub struct Plot<'a> {
     pub x_labels: Vec<(f64, String)>,
     /// Labels along the vertical axis, each with a grid line.
     pub y_labels: Vec<(f64, String)>,
-    /// The lines.
+    /// The data series.
     pub lines: Vec<Line>,
     /// A highlighted range of the horizontal axis.
     pub marked: Option<(f64, f64)>,
@@ -26,26 +26,26 @@ pub struct Plot<'a> {
     pub events: Vec<(f64, String)>,
 }
 
-/// One line.
+/// One data series of a plot.
 #[derive(Clone, Debug, Default)]
 pub struct Line {
     /// The legend entry; omitted if empty.
     pub name: String,
-    /// Its points.
+    /// The points, in the order in which the line connects them.
     pub points: Vec<Point>,
 }
 
 /// A point of a line.
 #[derive(Clone, Debug, Default)]
 pub struct Point {
-    /// Coordinates.
+    /// The x and y coordinates, each from 0 to 1.
     pub at: (f64, f64),
     /// The tooltip. A point without one gets no dot.
     pub tooltip: String,
 }
 
 impl Plot<'_> {
-    /// Renders the plot and its legend. A label that would overprint the one before is left out.
+    /// Renders the plot and its legend. A label is omitted if it would overlap an earlier one.
     pub fn svg(&self) -> Markup {
         let named =
             Vec::from_iter(self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty()));
@@ -108,7 +108,8 @@ impl Line {
     }
 }
 
-/// Of labels given as centre, half their extent and text, those that touch no earlier one.
+/// Drops each label that would overlap an earlier one. A label is given as its centre, half its
+/// extent, and its text.
 fn spaced<'a>(labels: impl Iterator<Item = (f64, f64, &'a String)>) -> Vec<(f64, &'a String)> {
     let mut kept: Vec<(f64, f64, &String)> = Vec::new();
     for (centre, half, label) in labels {
@@ -119,6 +120,7 @@ fn spaced<'a>(labels: impl Iterator<Item = (f64, f64, &'a String)>) -> Vec<(f64,
     kept.into_iter().map(|(centre, _, label)| (centre, label)).collect()
 }
 
+/// Formats a coordinate with one decimal, to keep the SVG small.
 fn short(coordinate: f64) -> String {
     format!("{coordinate:.1}")
 }
@@ -138,7 +140,7 @@ fn y(position: f64) -> f64 {
     TOP + (1.0 - position.clamp(0.0, 1.0)) * (SIZE.1 - MARGIN.1 - TOP)
 }
 
-/// A logarithmic axis.
+/// A logarithmic axis. Its fields are the base-10 logarithms of its two ends.
 pub struct Scale {
     from: f64,
     to: f64,
@@ -164,14 +166,15 @@ impl Scale {
             .filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
     }
 
-    /// Like `new`, with a tick mark at or above `most`.
+    /// Like `new`, but extends the scale so that it has a tick mark at or above `most`.
     pub fn up_to_mark(least: u64, most: u64) -> Scale {
         let scale = Scale::new(least, most);
         let mark = scale.round_values().find(|value| *value >= most);
-        // A wider scale may have fewer marks.
+        // Widening the scale can make its marks coarser, so repeat until the top is on a mark.
         mark.filter(|mark| *mark > most).map_or(scale, |mark| Scale::up_to_mark(least, mark))
     }
 
+    /// Candidates for tick marks, in ascending order. The narrower the scale, the denser they are.
     fn round_values(&self) -> impl Iterator<Item = u64> {
         let decades = (0..18).map(|power| 10_u64.pow(power));
         let steps: &[u64] = match self.to - self.from {

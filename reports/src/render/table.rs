@@ -1,4 +1,4 @@
-//! One table, rendered as HTML (it is a `maud::Render`), aligned text, Markdown or CSV.
+//! A table that can be rendered as HTML (through `maud::Render`), aligned text, Markdown or CSV.
 //!
 //! A cell is plain text, which each renderer escapes in its own way. Links, classes and tooltips
 //! appear only in HTML, colours only in text.
@@ -29,7 +29,7 @@ enum Row {
     Note(String),
 }
 
-/// One value. Make it from a string, or from a `u64`, whose digits are grouped in HTML only.
+/// One value of a row. It is made from a string or a `u64`. Only HTML groups a number's digits.
 #[derive(Clone, Debug, Default)]
 pub struct Cell {
     text: String,
@@ -39,7 +39,7 @@ pub struct Cell {
     colour: Option<u8>,
 }
 
-/// The cells of a row, from values of different types: `cells!["put", 3_u64]`.
+/// Builds the cells of a row from values of different types: `cells!["put", 3_u64]`.
 macro_rules! cells {
     ($($value:expr),* $(,)?) => { [$($crate::render::table::Cell::from($value)),*] };
 }
@@ -103,17 +103,17 @@ impl Table {
         self.rows.push(Row::Cells { cells, class });
     }
 
-    /// Adds a heading, across all columns, for the rows that follow. CSV omits it.
+    /// Adds a heading for the following rows, which spans all columns. CSV omits it.
     pub fn heading(&mut self, text: impl Into<String>) {
         self.rows.push(Row::Heading(text.into()));
     }
 
-    /// Adds a remark, across all columns, on the row before. CSV omits it.
+    /// Adds a note about the preceding row, which spans all columns. CSV omits it.
     pub fn note(&mut self, text: impl Into<String>) {
         self.rows.push(Row::Note(text.into()));
     }
 
-    /// Whether it has no rows.
+    /// Whether the table has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -146,7 +146,7 @@ impl Table {
         line(&headings) + &rows.collect::<String>()
     }
 
-    /// A table of GitHub Flavored Markdown.
+    /// Renders the table as GitHub Flavored Markdown.
     pub fn markdown(&self) -> String {
         let line = |cells: &[Cell]| {
             let cells: Vec<String> = cells.iter().map(|cell| markdown_text(&cell.text)).collect();
@@ -167,7 +167,7 @@ impl Table {
         )
     }
 
-    /// CSV, quoted as in RFC 4180: the headings, then the rows.
+    /// Renders the headings and the rows as CSV, quoted as in RFC 4180.
     pub fn csv(&self) -> String {
         csv_line(&self.headings()) + &String::from_iter(self.cells().map(csv_line))
     }
@@ -287,7 +287,8 @@ impl From<u64> for Cell {
     }
 }
 
-/// Text that stays in its cell and is not read as markup.
+/// Escapes Markdown syntax and replaces control characters, so that the text stays in its table
+/// cell.
 pub(crate) fn markdown_text(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

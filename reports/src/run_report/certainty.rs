@@ -1,5 +1,6 @@
-//! The report's section for `replay --certainty`. It plots the probability of the failure over
-//! time, names the source of randomness that decided it, and lists the events around that moment.
+//! Renders the section of a run's report for `replay --certainty`. It plots the probability of the
+//! failure over time, names the source of randomness that decided it, and lists the events around
+//! that moment.
 
 use maud::{Markup, html};
 
@@ -33,7 +34,8 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
     }
 }
 
-/// Plots the percentage of failing branches against branch time.
+/// Plots the percentage of failing branches against the time of branching. A branch repeats the run
+/// up to that time, and then continues with new random choices.
 fn plot(found: &Certainty) -> Markup {
     let ended = found.moments.last().map_or(1, |odds| odds.at).max(1);
     let position = |at: u64| at as f64 / ended as f64;

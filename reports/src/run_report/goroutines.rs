@@ -3,10 +3,10 @@
 use detsim_record::RunRecord;
 use maud::{Markup, html};
 
-/// How many of a host's stacks are listed before the others are unfolded.
+/// The number of a host's stacks that are listed at once. The rest are collapsed.
 const FIRST: usize = 6;
 
-/// The section; nothing if the record has no goroutines.
+/// Renders the section. It is empty if the record has no goroutine dump.
 pub fn section(run: &RunRecord) -> Markup {
     let all = &run.evidence.goroutines;
     let list = |stacks: &[detsim_record::Goroutines]| {

@@ -32,11 +32,12 @@ pub struct Write {
     pub is_acknowledged: bool,
     /// Index and term of its log entry, where the log is known.
     pub entry: Option<(u64, u64)>,
-    /// The cause, if it was a lease's expiry or revocation.
+    /// The description of a lease's expiry or revocation, if that caused the write. Otherwise it is
+    /// empty.
     pub by: String,
-    /// Some of the operations that observed it.
+    /// The first operations that observed the write, and those that a finding cites.
     pub readers: Vec<OpId>,
-    /// How many times it was observed.
+    /// The number of times that a read or a watch observed the write.
     pub seen: usize,
 }
 
@@ -51,9 +52,11 @@ struct Entry {
     by: String,
 }
 
+/// The writes of each key, indexed by cluster ID, revision and value.
 type Rows = BTreeMap<Blob, BTreeMap<(u64, i64, Option<Blob>), Write>>;
 
-/// Histories of all keys that a run touched.
+/// Builds the history of every key that the run touched. `cited_ids` holds the operations that
+/// findings cite as evidence.
 pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     let entries = entries(run);
     let seen = observed::all(&run.history);
@@ -97,7 +100,7 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     keys
 }
 
-/// Which entry of the log made each revision of each cluster.
+/// Maps each cluster ID and revision to the log entry that created that revision.
 fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
     let mut revisions: BTreeMap<(u64, u64), i64> = BTreeMap::new();
     for applied in &run.internals.applied {
@@ -122,7 +125,7 @@ fn entries(run: &RunRecord) -> BTreeMap<(u64, i64), Entry> {
     entries
 }
 
-/// Keys that a transaction's reply says were written, with their values.
+/// Appends to `writes` the keys and values that a transaction wrote, according to its response.
 fn written(txn: &Txn, reply: &TxnReply, writes: &mut Vec<(Blob, Option<Blob>)>) {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     for (op, reply) in branch.iter().zip(&reply.responses) {
@@ -212,7 +215,7 @@ fn operation(run: &RunRecord, op: Option<OpId>) -> Option<&Operation> {
     run.history.operations.get(op?.0 as usize)
 }
 
-/// Puts of unknown outcome by key and value.
+/// The puts whose outcome is unknown, by key and value.
 type Doubtful = BTreeMap<(Blob, Blob), Vec<OpId>>;
 
 fn doubtful(run: &RunRecord) -> Doubtful {

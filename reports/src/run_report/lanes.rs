@@ -1,8 +1,9 @@
-//! Assigns operations to timeline lanes, without overlap within a lane. A client keeps its lane
-//! until it retires, and a later client may then reuse it, so the lane count is about the number of
-//! concurrent clients. A client's overlapping operations get separate lanes. Watches are long-lived
-//! and get the last lanes. Lanes with a finding's evidence move to the top, where they are easy to
-//! find among many clients.
+//! Assigns operations to the lanes (rows) of the timeline, so that no two overlap within a lane.
+//!
+//! A client keeps its lane until its last operation, and a later client may then reuse the lane.
+//! The number of lanes is therefore close to the number of concurrent clients. Watches are
+//! long-lived, and get the last lanes. Lanes with a finding's evidence move to the top, where they
+//! are easy to find.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +14,11 @@ use detsim_record::{Call, ClientId, OpId, Operation, Time};
 pub struct Lanes {
     /// The number of lanes.
     pub count: usize,
-    /// Each operation's lane.
+    /// The lane of each operation, by the operation's index.
     pub of: Vec<usize>,
 }
 
-/// When an operation's bar ends.
+/// The time at which an operation's bar ends. `ended` is the end of the run.
 pub fn until(operation: &Operation, ended: Time) -> Time {
     match operation.outcome {
         Some(_) => operation.completed.min(ended.max(operation.invoked)),
@@ -59,7 +60,8 @@ pub fn lanes(operations: &[Operation], ended: Time, cited_ids: &BTreeSet<OpId>) 
 }
 
 impl Lanes {
-    /// Assigns sequences to new lanes below the existing ones.
+    /// Assigns the sequences to new lanes below the existing ones, reusing a new lane once it is
+    /// free.
     fn place(&mut self, mut sequences: Vec<OperationSequence>) {
         sequences.sort_by_key(|sequence| sequence.from);
         let mut free_from: Vec<Time> = Vec::new();
@@ -135,7 +137,7 @@ mod tests {
         let mut operations = [operation(0, 0, 0, 0), operation(1, 0, 5, 7), operation(2, 1, 6, 9)];
         operations[0].call = Call::Watch(Watch::default());
         assert_eq!(check(&operations, &[]), Lanes { count: 3, of: vec![2, 0, 1] });
-        // Unless they are evidence for a finding.
+        // The lanes of a finding's evidence move to the top.
         assert_eq!(check(&operations, &[0]), Lanes { count: 3, of: vec![0, 1, 2] });
     }
 }

@@ -16,18 +16,19 @@ use detsim_record::{
     LogEvent, LogLevel, MemberIndex, MemberLog, PerMember, RunRecord, Time, file_stem,
 };
 
-/// The budget of all members' lines together, which they share equally.
+/// The maximum size of all members' log lines in the report, in bytes. Members share it equally.
 const BYTES_MAX: usize = 600_000;
-/// What a line costs beside its text.
+/// The overhead of one line in addition to its text, in bytes.
 const LINE_BYTES: usize = 32;
-/// A longer message, or a longer list of fields, is cut.
+/// A message, or a list of fields, is truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 2_500;
 
-/// Time in nanoseconds, member, level, message, fields.
+/// A log line as `logs.js` reads it: time in nanoseconds, member, level, message and fields.
 #[derive(Debug, Serialize)]
 struct Row(u64, MemberIndex, LogLevel, String, String);
 
-/// The section; nothing if the run has no logs. `directory` has the files, relative to the report.
+/// Renders the section, which is empty if the run has no logs. `directory` is the path of the log
+/// files, relative to the report.
 pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Markup {
     let logs = &run.evidence.logs;
     if logs.is_empty() {
@@ -94,7 +95,9 @@ fn files(run: &RunRecord, directory: &str) -> Markup {
     }
 }
 
-/// The lines of a member that fit into `capacity` bytes, in the order of time.
+/// Selects the lines of a member's log that fit into `capacity` bytes, and returns them in their
+/// original order. Messages that differ only in digits count as repetitions. Of those, the first is
+/// preferred, and then those closest to the time `focus`.
 fn rows(
     member: MemberIndex,
     log: &MemberLog,
@@ -127,7 +130,7 @@ fn rows(
 }
 
 fn row(member: MemberIndex, line: &LogEvent, names: &Names) -> Row {
-    // The error is what a reader looks for, and a narrow list shows only the first fields.
+    // Put the `error` field first, because a narrow window shows only the first fields.
     let (error, others): (Vec<_>, Vec<_>) =
         line.fields.iter().partition(|(name, _)| name == "error");
     let mut fields = String::new();

@@ -1,9 +1,9 @@
-//! The report of a run: a self-contained HTML file for understanding a failure quickly. Findings
-//! and their evidence come first; then a timeline of members, faults and clients, the event list,
+//! Renders the report of one run as a self-contained HTML file. The findings and their evidence
+//! come first. They are followed by a timeline of members, faults and clients, the list of events,
 //! each key's history, what was and was not checked, and the plan.
 //!
-//! Static text is rendered here. The scripts in this directory draw the interactive parts from
-//! `View`. The report is a function of the record.
+//! Static text is rendered here. The scripts in this directory draw the interactive parts from the
+//! data in `View`.
 
 mod certainty;
 mod goroutines;
@@ -27,7 +27,8 @@ use detsim_record::{OpId, RunRecord};
 
 pub use sections::plan_of;
 
-/// In report order: at load time, a script may use only those before it.
+/// The scripts share one scope and run in this order, so each may use only earlier ones while
+/// loading.
 const SCRIPTS: [&str; 9] = [
     include_str!("data.js"),
     include_str!("scroll.js"),

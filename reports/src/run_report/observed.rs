@@ -7,7 +7,7 @@ use detsim_record::{
     TxnOpReply, TxnReply,
 };
 
-/// A key as an operation saw it.
+/// One version of a key, as an operation observed it.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// The cluster ID.
@@ -22,11 +22,12 @@ pub struct Seen<'a> {
     pub by: OpId,
 }
 
-/// All observations: from replies in operation order, then from watches.
+/// Collects all observations: first those in responses, in the order of the operations, and then
+/// those in watch events.
 pub fn all(history: &History) -> Vec<Seen<'_>> {
     let mut all = Vec::new();
-    // Watch messages have no cluster ID, so use that of the member's replies in the same
-    // generation.
+    // Watch messages have no cluster ID. Take it from the responses that the same member gave
+    // between the same two restores.
     let mut clusters = BTreeMap::new();
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
@@ -52,7 +53,8 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
     all
 }
 
-/// The cluster that a member belongs to at a time: 0 for the first, `n` for the `n`th restored one.
+/// Identifies the cluster that a member belongs to at a time: 0 for the original cluster, and `n`
+/// for the `n`th cluster that was restored from a backup.
 fn generation(history: &History, member: MemberIndex, at: Time) -> usize {
     let has_entered = |&(who, since): &(MemberIndex, Time)| who == member && since <= at;
     let last =
@@ -64,7 +66,7 @@ fn seen(cluster: u64, by: OpId, kv: &KeyValue) -> Seen<'_> {
     Seen { cluster, key: &kv.key, revision: kv.mod_revision, value: Some(&kv.value), by }
 }
 
-/// Keys in an operation's reply that come with their values.
+/// The key-value pairs in an operation's response. A keys-only read yields none.
 pub fn kvs(operation: &Operation) -> Vec<&KeyValue> {
     let Some(reply) = operation.reply() else { return Vec::new() };
     let mut found = Vec::new();
@@ -93,7 +95,7 @@ fn in_txn<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyValue>) {
     }
 }
 
-/// Puts of a transaction, of both branches.
+/// Appends the puts of both branches of a transaction to `found`, including nested transactions.
 pub fn puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
@@ -122,6 +124,7 @@ pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
     keys
 }
 
+/// Appends the keys that a transaction compares, and the single keys that its operations name.
 fn named<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
     keys.extend(txn.compare.iter().map(|compare| &compare.key));
     for op in txn.success.iter().chain(&txn.failure) {

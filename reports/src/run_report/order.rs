@@ -12,15 +12,15 @@ use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
 
-/// The most operations drawn of the order, and of those that are pending at its end.
+/// The maximum numbers of operations drawn from the order, and of operations pending at its end.
 const DRAWN_MAX: usize = 12;
 const PENDING_MAX: usize = 4;
-/// The most operations in the table.
+/// The maximum number of operations in the table.
 const LISTED_MAX: usize = 200;
 const CHARS_MAX: usize = 44;
 
-/// In pixels: the width that the figure should not exceed, the column of client names, a character,
-/// the distance between events, a box's height and a row's.
+/// Sizes in pixels: the maximum width of the figure, the width of the column of client names, the
+/// width of a character, the gap between events, the height of a box, and the height of a row.
 const WIDTH: usize = 1_340;
 const NAMES: usize = 84;
 const CHARACTER: usize = 8;
@@ -28,7 +28,7 @@ const GAP: usize = 11;
 const BOX: usize = 36;
 const ROW: usize = 52;
 
-/// The section; empty unless the history has a longest order.
+/// Renders the section. It is empty unless the linearizability search recorded a partial order.
 pub fn section(run: &RunRecord, names: &Names) -> Markup {
     let Some(order) = run.source.as_ref().and_then(|source| source.order.as_ref()) else {
         return Markup::default();
@@ -74,7 +74,7 @@ fn operation(run: &RunRecord, op: OpId) -> &Operation {
     &run.history.operations[op.0 as usize]
 }
 
-/// A call with its result.
+/// Describes a call and its result, truncated to fit into a box.
 fn describe(operation: &Operation) -> String {
     let call = words::call(&operation.call);
     let text = match operation.body() {
@@ -84,7 +84,8 @@ fn describe(operation: &Operation) -> String {
     words::cut(&text, CHARS_MAX)
 }
 
-/// What happens at a position of the horizontal axis. At equal times intervals overlap.
+/// An event on the horizontal axis. At equal times, invocations sort before returns, so that
+/// operations which touch are drawn as overlapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Invocation,
@@ -102,12 +103,13 @@ struct Bar {
     point: Option<usize>,
 }
 
-/// The layout.
+/// The layout of the figure.
 struct Figure {
     bars: BTreeMap<OpId, Bar>,
-    /// The drawn end of the order, and then the blocked operation.
+    /// The operations drawn from the end of the order, followed by the one that cannot be
+    /// linearized.
     path: Vec<OpId>,
-    /// How many operations of the order come before those.
+    /// The number of operations of the order that precede `path`.
     before: usize,
     /// The client of each row.
     rows: Vec<ClientId>,
@@ -153,7 +155,8 @@ impl Figure {
         Figure { bars, path, before, rows, width: x + GAP }
     }
 
-    /// The linearization point of an operation on the path: on the lower edge of its box.
+    /// The coordinates of the linearization point of an operation in `path`. The point lies on the
+    /// lower edge of the operation's box.
     fn point(&self, op: OpId) -> (usize, usize) {
         let bar = self.bars[&op];
         (bar.point.expect("each operation on the path has a point"), top(bar.row) + BOX)
@@ -208,7 +211,8 @@ fn top(row: usize) -> usize {
     4 + row * ROW
 }
 
-/// An operation of unknown outcome can take effect at any later time.
+/// The latest time at which an operation can take effect. There is no such limit if its outcome is
+/// unknown.
 fn returned(operation: &Operation) -> Time {
     match operation.outcome {
         Some(Outcome::Ok(_) | Outcome::Fail(_)) => operation.completed.max(operation.invoked),
@@ -216,7 +220,8 @@ fn returned(operation: &Operation) -> Time {
     }
 }
 
-/// Acknowledged operations that could also have come next, and have no place either.
+/// The successful operations that are concurrent with the blocked one, and are not in the order
+/// either.
 fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
     let blocked = operation(run, order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();

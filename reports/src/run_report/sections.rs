@@ -23,10 +23,10 @@ use detsim_results::tally::precautions;
 const DIGITS: usize = 6;
 /// Maximum number of findings listed per rule after the first.
 const AGAIN_MAX: usize = 50;
-/// Operations of a finding that are shown in full; the others are links.
+/// The maximum number of a finding's operations that get a table row. The others are only links.
 const PROOF_ROWS: usize = 30;
 
-/// Scenario, seed, verdict, figures, and the command that replays the run.
+/// Renders the scenario, seed, verdict and statistics of the run, and the command that replays it.
 pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
     let mut measurements = vec![
@@ -93,7 +93,7 @@ fn outcomes(run: &RunRecord) -> String {
     if open > 0 { format!("{text}, {} open watches", grouped(open)) } else { text }
 }
 
-/// The story in chronological order. Clicking a line shows its time in the timeline.
+/// Renders the summary of the run's events. Clicking a line shows its time in the timeline.
 pub fn story(story: &Story) -> Markup {
     html! {
         section.story {
@@ -120,7 +120,8 @@ pub fn event(event: &Event) -> Markup {
     }
 }
 
-/// The failure in a sentence, and a box for each rule. That of the primary finding is expanded.
+/// Renders the failure in one sentence, and a box for each violated rule. Only the box of the
+/// primary finding is expanded.
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
     html! {
         section.findings {
@@ -170,7 +171,7 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
     }
 }
 
-/// Further findings of a rule, each in a line.
+/// Lists a rule's findings after the first, one per line.
 fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
     let found = &rule.found[1..];
     let more = rule.count - 1;
@@ -306,7 +307,7 @@ fn lasts(band: &Band, at: u64) -> bool {
     band.from <= at && band.to.is_none_or(|to| to > at)
 }
 
-/// What was checked, and what was not.
+/// Lists what the checkers did and did not check.
 pub fn checks(run: &RunRecord) -> Markup {
     let mut not_checked = run.not_checked.clone();
     for check in run.checks.iter().filter(|check| check.undecided) {
@@ -343,7 +344,7 @@ pub fn plan(run: &RunRecord) -> Markup {
     html! { section.plan { h2 { "Plan" } pre { (run.plan) } } }
 }
 
-/// Extracts the plan from a run's report; `None` for any other report.
+/// Extracts the plan from the HTML report of a run. Returns `None` if the document has no plan.
 pub fn plan_of(html: &str) -> Option<String> {
     let (_, section) = html.split_once("<section class=\"plan\">")?;
     let (_, rest) = section.split_once("<pre>")?;

@@ -1,5 +1,6 @@
-//! The data for the report's script: arrays of numbers and preformatted text. Times are in
-//! nanoseconds. Numbers that JavaScript would round, such as seeds and IDs, are strings.
+//! Prepares the data that the report's scripts draw, as arrays of numbers and preformatted text.
+//! Times are in nanoseconds. Numbers that JavaScript would round, such as seeds and IDs, are
+//! strings.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,51 +19,53 @@ use detsim_record::{DataChange, NewData, words};
 
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;
-/// Character budget for all requests and replies. With more operations each is truncated further,
-/// so that the report stays small enough to share. A finding's evidence is exempt.
+/// The maximum total length of the descriptions of requests and responses, which keeps the report
+/// small enough to share. The more operations there are, the more each is truncated. Operations
+/// that a finding cites are never truncated.
 const TEXT_CHARS_MAX: usize = 2_000_000;
-/// The lead-up shown for a finding that cites no operations, in nanoseconds.
+/// If a finding cites no operations, the timeline shows this many nanoseconds before it.
 const BEFORE_NS: u64 = 15_000_000_000;
 
-/// From, to, state, term, and the leader's member index or -1.
+/// An interval of a member's timeline: start, end, state, term, and the leader's member index (-1
+/// if unknown).
 type Phase = (u64, u64, u8, u64, i64);
 
-/// A run.
+/// All data of a run that the scripts need.
 #[derive(Debug, Serialize)]
 pub struct View<'a> {
     ended: u64,
     healed: Option<u64>,
     members: Vec<&'a str>,
-    /// Whether roles are known.
+    /// Whether the members' Raft roles are known.
     has_roles: bool,
-    /// Whether times are in nanoseconds, and not of a logical clock.
+    /// Whether times are in nanoseconds. Otherwise they are ticks of a logical clock.
     is_timed: bool,
     /// Whether the operations are etcd's, whose keys are known.
     has_keys: bool,
-    /// The names of an imported history's operations.
+    /// For an imported history, the position of each operation in its source file.
     locations: &'a [String],
     order: Option<&'a LongestOrder>,
-    /// Per member; empty if it is not known when members ran.
+    /// The timeline of each member. It is empty if the history does not say when members ran.
     #[serde(rename = "lives")]
     timelines: Vec<Vec<Phase>>,
-    /// Per member: from, to, whether it serves clients.
+    /// For each member, intervals as (start, end, 1 if the member serves clients).
     services: Vec<Vec<(u64, u64, u8)>>,
-    /// Disk replacements: time, member, kind.
+    /// Replacements of disks, as (time, member, `wiped`, `restored` or `copied`).
     disks: Vec<(u64, MemberIndex, &'static str)>,
-    /// In a run with several versions, when a member began to run each: time, member, version.
+    /// If the run has several server versions, the start of each as (time, member, version).
     versions: Vec<(u64, MemberIndex, String)>,
-    /// What applications held: from, to, host, name.
+    /// The locks and leaderships that applications held, as (start, end, host, name).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tenures: Vec<(u64, u64, Option<MemberIndex>, &'a str)>,
-    /// The names of the clients that stand for applications, by number.
+    /// The names of the applications' clients, by client number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     client_names: BTreeMap<u32, String>,
     bands: Vec<BandView<'a>>,
-    /// Time, description, members.
+    /// The nemesis events, as (time, description, affected members).
     nemesis_events: Vec<(u64, String, &'a [MemberIndex])>,
     lanes: usize,
     ops: Operations,
-    /// Time, watch operation, description, keys.
+    /// The watch messages, as (time, watch operation, description, indices of keys).
     watched: Vec<(u64, u32, String, Vec<usize>)>,
     keys: Vec<KeyView>,
     findings: Vec<FindingView>,
@@ -80,18 +83,19 @@ struct BandView<'a> {
     effect: Vec<String>,
 }
 
-/// Operations by number, a column for each of their properties.
+/// The operations in columnar form: each field has one element per operation.
 #[derive(Debug, Default, Serialize)]
 struct Operations {
     client: Vec<u32>,
     member: Vec<MemberIndex>,
     lane: Vec<usize>,
     invoked: Vec<u64>,
-    /// -1 if it never completed.
+    /// The time of completion, or -1 if the operation never completed.
     completed: Vec<i64>,
-    /// o ok, f fail, u unknown, n no answer, w a watch that was open to the end.
+    /// One letter per operation: `o` ok, `f` failed, `u` unknown, `n` no response, `w` a watch that
+    /// stayed open.
     outcome: String,
-    /// As in `words::kind`.
+    /// One letter per operation, as `words::kind` assigns it.
     kind: String,
     call: Vec<String>,
     result: Vec<String>,
@@ -100,8 +104,9 @@ struct Operations {
     keys: Vec<Vec<usize>>,
 }
 
-/// A row of a key's history: revision, value, operation or -1, whether acknowledged, log index and
-/// term or 0, cause, readers, observation count, cluster number.
+/// A row of a key's history. The elements are: revision, value, writing operation (or -1), 1 if
+/// acknowledged, log index (or 0), log term (or 0), cause, readers, number of observations, and
+/// cluster number.
 type Row = (i64, Option<String>, i64, u8, u64, u64, String, Vec<u32>, usize, usize);
 
 #[derive(Debug, Serialize)]
@@ -311,8 +316,8 @@ fn finding(run: &RunRecord, finding: &Finding, is_expected: bool) -> FindingView
     }
 }
 
-/// The span of a finding's evidence, from first invocation to last completion; the lead-up to the
-/// finding if it cites no operations.
+/// The time span of a finding's evidence, from the first invocation to the last completion. If the
+/// finding cites no operations, this is the time just before it.
 fn span(run: &RunRecord, finding: &Finding) -> (Time, Time) {
     let at = finding.at.min(run.history.ended);
     if finding.operations.is_empty() {

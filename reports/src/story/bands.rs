@@ -1,7 +1,7 @@
 //! Turns the faults of a record into bands: intervals of time, each with its members and effects.
 //!
-//! Bands come from the record's `FaultEvent`s. The text of a nemesis event is only their label. A
-//! fault that is partly healed has one band before the heal and another after it.
+//! Bands are derived from the record's `FaultEvent`s, and the text of a nemesis event serves only
+//! as a label. A fault that is partly healed has one band before the heal and another after it.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +14,21 @@ use detsim_record::{
 /// A fault from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Band {
-    /// When it begins, in nanoseconds.
+    /// The start time, in nanoseconds.
     pub from: u64,
-    /// When it ends; `None` if it lasts to the end of the run.
+    /// The end time, or `None` if the fault lasts to the end of the run.
     pub to: Option<u64>,
     /// The fault's `FaultKind::group`, or `down` while a process is not running.
     pub kind: &'static str,
-    /// The position in the history of the nemesis event that began it.
+    /// The index, in the history, of the nemesis event that began the fault.
     pub event: usize,
-    /// Its label.
+    /// The label that is drawn on the band.
     pub what: String,
-    /// The nemesis event that ended it.
+    /// The text of the nemesis event that ended the fault.
     pub ended_by: String,
     /// The affected members; empty for the whole cluster.
     pub members: Vec<MemberIndex>,
-    /// Its effects.
+    /// What the fault did, such as the number of messages that it dropped.
     pub effect: Effect,
 }
 
@@ -52,7 +52,8 @@ pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
     all.bands
 }
 
-/// The bands so far. A `position` is that of a nemesis event in the history.
+/// Collects bands while the nemesis events are read in order. In the methods, `position` is the
+/// index of a nemesis event in the history.
 struct Bands<'a> {
     run: &'a RunRecord,
     bands: Vec<Band>,
@@ -101,7 +102,8 @@ impl Bands<'_> {
                 for &member in &fault.members {
                     let mut band = self.band(position, fault.kind.group(), vec![member]);
                     if event.fault_events.contains(&FaultEvent::Started(member)) {
-                        // `restart` only starts a member that is down.
+                        // The member stopped and started within one event, so there is no shutdown
+                        // to draw.
                         (band.kind, band.to) = ("moment", Some(band.from));
                     } else {
                         band.what += &format!(": {} shuts down", names(self.run, &[member]));
@@ -138,8 +140,8 @@ impl Bands<'_> {
         self.bands.push(Band { what, ..self.band_of(position, rest) });
     }
 
-    /// For the processes that ended in a nemesis event: ends their shutdowns, and adds a band that
-    /// lasts until all of them run again.
+    /// Handles the processes that exited in a nemesis event. It ends their shutdown bands, and adds
+    /// a `down` band that lasts until all of them run again.
     fn add_downtime(&mut self, position: usize, timelines: &MemberTimelines) {
         let event = &self.run.history.nemesis_events[position];
         let ended = |fault_event: &FaultEvent| match fault_event {
@@ -179,7 +181,7 @@ impl Band {
     }
 }
 
-/// The member whose data an event may change, if the record has no `Fault` for that change.
+/// The member whose data an event may change, for the events that have no `Fault` of their own.
 fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
     use FaultEvent::{Elsewhere, Forced, PowerLost, ToolKilled};
     match fault_event {

@@ -1,4 +1,7 @@
-//! Prints when a run's failure became inevitable, and which source of randomness decided it.
+//! Describes when a run's failure became inevitable, and which source of randomness decided it.
+//!
+//! The evidence consists of branches. A branch repeats the run up to some time, and then continues
+//! with new random choices.
 
 use std::fmt::Write;
 
@@ -15,16 +18,17 @@ const KINDS: [(&str, &str); 5] = [
     ("faults", "faults and their timing"),
 ];
 
-/// Certainty this close to the failure is reported as not certain in advance; in nanoseconds.
+/// A failure that became certain less than this many nanoseconds before it occurred is reported as
+/// not certain in advance.
 const AT_ONCE_NS: u64 = 20_000_000;
-/// Fewer branches than this prove no certainty. A search that has the time runs as many from each
-/// moment.
+/// The minimum number of failing branches that counts as certainty. Unless it runs out of time, the
+/// analysis runs this many branches from each moment.
 const BRANCHES_MIN: u32 = 8;
 /// Two failure rates count as different if they are this far apart, in thousandths.
 const NOTABLE_PER_MILLE: u32 = 300;
 /// Maximum number of events listed around the decisive moment.
 const AROUND_MAX: usize = 12;
-/// The window before and after that moment, in nanoseconds.
+/// How far before and after the decisive moment events are listed, in nanoseconds.
 const AROUND_NS: (u64, u64) = (2_000_000_000, 500_000_000);
 
 /// What a source of randomness controls.
@@ -32,7 +36,7 @@ pub fn meaning(kind: &str) -> &'static str {
     KINDS.iter().find(|(name, _)| *name == kind).map_or("", |(_, meaning)| meaning)
 }
 
-/// `3 of 8`.
+/// Formats how many branches failed, as in `3 of 8`.
 pub fn share(odds: BranchOutcomes) -> String {
     format!("{} of {}", odds.failed, odds.runs)
 }
@@ -93,7 +97,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         share(before),
         share(behind)
     );
-    // The steepest rise has decided nothing if a later branch still passes.
+    // If a later branch still passes, the steepest rise in risk did not decide the outcome.
     let mut open = certainty.moments.iter().filter(|odds| odds.failed < odds.runs);
     match open.rfind(|odds| odds.at >= behind.at) {
         None => {
@@ -112,7 +116,8 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     rendered
 }
 
-/// Names the source of randomness whose reseeding alone averts the failure.
+/// Names the source of randomness that averts the failure most often when only it is reseeded, or
+/// says that no source stands out.
 fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
     let (kind, odds) = certainty.kinds.iter().min_by_key(|(_, odds)| odds.per_mille())?;
     let most = certainty.kinds.iter().map(|(_, odds)| odds.per_mille()).max()?;
@@ -149,7 +154,7 @@ pub fn around<'a>(story: &'a Story, certainty: &Certainty) -> Vec<&'a Event> {
     story.events.iter().filter(is_near).take(AROUND_MAX).collect()
 }
 
-/// The whole analysis, for a terminal.
+/// Renders the whole analysis for a terminal. The result is empty if the run was not analysed.
 pub fn render(run: &RunRecord) -> String {
     let Some(certainty) = &run.certainty else { return String::new() };
     let story = Story::of(run);

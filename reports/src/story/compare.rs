@@ -1,4 +1,4 @@
-//! Two runs side by side, starting at their first difference.
+//! Prints two runs side by side, starting at their first difference.
 
 use std::fmt::Write;
 

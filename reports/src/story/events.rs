@@ -14,7 +14,7 @@ use super::service::Service;
 use super::timelines::{MemberState, MemberTimelines, Segment};
 use super::{cited, member_name};
 
-/// What a line is about.
+/// The kind of an event in a story.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     /// The primary finding.
@@ -31,7 +31,7 @@ pub enum Topic {
     Maintenance,
     /// A leader was elected.
     Election,
-    /// A member began or ceased to serve clients.
+    /// A member began or stopped serving clients.
     Service,
     /// Members started for the first time.
     Beginning,
@@ -48,7 +48,7 @@ impl Topic {
         }
     }
 
-    /// Its CSS class.
+    /// The topic's CSS class.
     pub const fn name(self) -> &'static str {
         match self {
             Topic::Finding => "found",
@@ -64,16 +64,16 @@ impl Topic {
     }
 }
 
-/// Something that happened.
+/// An event that a story can mention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When it began, in nanoseconds.
+    /// The start time, in nanoseconds.
     pub from: u64,
-    /// When it ended; `None` if it lasts to the end of the run.
+    /// The end time, or `None` if the event lasts to the end of the run.
     pub to: Option<u64>,
-    /// What it is about.
+    /// The kind of event.
     pub topic: Topic,
-    /// What happened.
+    /// The description of the event.
     pub text: String,
     /// The affected members; empty for the whole cluster.
     pub members: Vec<MemberIndex>,
@@ -86,8 +86,8 @@ impl Event {
     }
 }
 
-/// Members that start serving less than this apart share an event, and shorter outages are omitted;
-/// in nanoseconds.
+/// In nanoseconds. Members that begin serving within this time of each other share one event, and
+/// outages shorter than this are omitted.
 const TOGETHER_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
@@ -95,8 +95,8 @@ pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
     Vec::from_iter(members.iter().map(|member| member_name(run, *member))).join(" ")
 }
 
-/// Events for faults and downtime. Non-faults are omitted, since their effects are reported. A
-/// fault that killed processes appears only as their downtime.
+/// Events for faults and for the downtime of processes. A fault that killed processes appears only
+/// as their downtime, and a band of the kind `moment` does not appear at all.
 pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> Vec<Event> {
     let killed_processes = |band: &Band| {
         band.kind != "down"
@@ -104,7 +104,8 @@ pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> V
     };
     let shown = bands.iter().filter(|band| band.kind != "moment" && !killed_processes(band));
     let text = |band: &Band| {
-        // The duration is that of the members that are down longest.
+        // The band lasts until the last member is up again, so name that member if others returned
+        // sooner.
         let mut last = band.members.clone();
         last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
             (Some(up), Some(to)) => to < up + TOGETHER_NS,
@@ -170,8 +171,8 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
     events
 }
 
-/// Each member's first process, and each later one that has another version than its predecessor,
-/// with that predecessor. Empty if the whole run has one version.
+/// Lists each member's first process, and each later process whose version differs from that of its
+/// predecessor, as (predecessor, process). The list is empty if the whole run has one version.
 pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)> {
     let all = &run.history.processes;
     if all.iter().all(|process| process.version() == all[0].version()) {
@@ -246,8 +247,8 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
             let to = (service.to < run.history.ended.0).then_some(service.to);
             let is_long = service.to - service.from >= TOGETHER_NS;
             if is_long && (has_served || to.is_none()) {
-                // The member may be healthy by now, with its clients still waiting on lost
-                // requests.
+                // Blame the symptom and not the member: it may be healthy again while its clients
+                // still wait for lost requests.
                 let name = member_name(run, member);
                 let members = vec![member];
                 let text = match has_served {
@@ -291,7 +292,8 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
     run.history.operations.iter().filter_map(change).collect()
 }
 
-/// Events for the maintenance requests that shrinking has left, except those that `changes` has.
+/// Events for the maintenance requests of a shrunk run, which the failure probably needs. Requests
+/// that `changes` reports are left out.
 pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
     let sent = run.history.operations.iter().filter(|operation| {
         let is_listed_elsewhere = operation.call.is_membership_change()
@@ -307,8 +309,9 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
     })
 }
 
-/// Events for what a finding may have needed although it is no fault: the saves that were restored,
-/// the last compaction before it, and the last snapshot that one of its members has installed.
+/// Events that are not faults, but that a finding may depend on: the saving of each snapshot that
+/// was later restored, the last compaction before the finding, and the last Raft snapshot that one
+/// of the finding's members installed.
 pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
     let history = &run.history;
     let event = |at: Time, topic, member: MemberIndex, what: &str| {
@@ -322,7 +325,7 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
     let mut events = Vec::from_iter(
         saves.map(|save| event(save.invoked, Topic::Disk, save.member, "saves a snapshot")),
     );
-    // A shrunk run lists all its compactions.
+    // For a shrunk run, `maintenance` already lists all compactions.
     let cited = cited(run, &finding.operations);
     let times = cited
         .map(|operation| operation.completed.min(finding.at))
@@ -347,7 +350,8 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
             &format!("compacts revision {revision}"),
         ));
     }
-    // A simulated member also loads a state whenever it starts.
+    // A simulated member also loads its state at each start. Only a second load by the same process
+    // is the installation of a snapshot.
     let loads = Vec::from_iter(run.internals.loads());
     let is_install = |&&(member, at): &&(MemberIndex, Time)| {
         let started = history.process_at(member, at).map_or(Time::ZERO, |process| process.started);

@@ -1,5 +1,5 @@
-//! A run's story: a summary of at most ten lines for an on-call engineer, shared by the report, the
-//! terminal and other reports.
+//! Builds a run's "story": a summary of at most ten lines for an on-call engineer. The HTML report
+//! and the terminal output both show it.
 //!
 //! Events are ranked by relevance to the primary finding: whether they involve its members, were in
 //! progress when it occurred, or happened shortly before. Repeated events of one topic count
@@ -61,7 +61,7 @@ pub struct Story {
     pub left_out: usize,
     /// Each member's state over time.
     pub timelines: MemberTimelines,
-    /// Faults.
+    /// The faults, as intervals of time.
     pub bands: Vec<Band>,
     /// Each member's availability over time.
     pub services: Vec<Vec<Service>>,
@@ -100,7 +100,7 @@ impl Story {
         Story { events, lines, left_out, timelines, bands, services, names }
     }
 
-    /// As text: a line for each event, with when it began and how long it lasted.
+    /// Renders a line for each selected event, with its start time and duration.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for event in &self.lines {
@@ -165,7 +165,7 @@ impl<'a> Focus<'a> {
         }
     }
 
-    /// How much an event matters.
+    /// The relevance of an event to the finding. Events with higher weights are chosen first.
     fn weight(&self, event: &Event) -> i64 {
         let kind = match event.topic {
             Topic::Finding => 100,

@@ -5,15 +5,16 @@ use detsim_record::{Finding, RunRecord};
 /// One rule's findings with their indices in the record.
 #[derive(Clone, Debug)]
 pub struct Rule<'a> {
-    /// The scenario expects it.
+    /// Whether the scenario expects this violation.
     pub is_expected: bool,
     /// The findings that were kept, in the record's order. Never empty.
     pub found: Vec<(usize, &'a Finding)>,
-    /// How many there were, kept or not.
+    /// The total number of findings, including those that the record did not keep.
     pub count: u64,
 }
 
-/// Findings grouped by rule: the primary one, its consequences, and then the expected ones.
+/// Groups the findings by rule. The primary finding's rule comes first, then its consequences, and
+/// then the expected findings.
 pub fn rules(run: &RunRecord) -> Vec<Rule<'_>> {
     let mut rules: Vec<Rule<'_>> = Vec::new();
     for (index, finding) in run.findings.iter().chain(&run.expected).enumerate() {

@@ -1,21 +1,21 @@
-//! Member availability as clients see it: a member serves while it answers requests, and does not
-//! while requests hang. Only requests that need a quorum count, since an isolated member still
-//! serves local reads.
+//! Determines when each member was available to clients. A member serves while it answers requests,
+//! and does not while requests hang. Only requests that need a quorum count, because an isolated
+//! member still serves serializable reads.
 
 use std::time::Duration;
 
 use super::timelines::{MemberState, MemberTimelines};
 use detsim_record::{MemberIndex, Operation, PerMember, RunRecord, Time, outages};
 
-/// An outage is drawn from the first request that waits this long in it.
+/// An outage is drawn only from the first request that waits at least this long.
 const HANGS: Duration = Duration::from_secs(1);
 
 /// An interval in which a member's availability is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// When it begins, in nanoseconds.
+    /// The start time, in nanoseconds.
     pub from: u64,
-    /// When it ends.
+    /// The end time, in nanoseconds.
     pub to: u64,
     /// Whether the member serves clients.
     pub is_served: bool,
@@ -74,7 +74,8 @@ fn of_process(
     let all = outages(sent.clone(), &(Time(from)..Time(to)));
     for outage in all.iter().filter(|outage| outage.lasts >= HANGS) {
         let until = if outage.has_ended { outage.until().min(Time(to)) } else { Time(to) };
-        // A member that refuses a request at once does serve.
+        // A member that rejects a request promptly counts as serving, so look for a request that
+        // hangs.
         let hangs = |request: &&Operation| {
             at.max(outage.from.0) <= request.invoked.0
                 && request.completed.min(until).since(request.invoked) >= HANGS
@@ -89,6 +90,7 @@ fn of_process(
     push(services, (at.max(begins), to), true);
 }
 
+/// Appends an interval, or extends the last one if it continues the same state.
 fn push(services: &mut Vec<Service>, (from, to): (u64, u64), is_served: bool) {
     match services.last_mut() {
         _ if from >= to => {}

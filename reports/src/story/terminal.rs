@@ -1,4 +1,5 @@
-//! A run's terminal report: the failure in one sentence, its evidence, the story, and the checks.
+//! Renders one run for a terminal: the failure in one sentence, its evidence, the story of events,
+//! and the checks.
 
 use std::fmt::Write;
 
@@ -11,17 +12,18 @@ use detsim_record::{Clock, Finding, Operation, RunRecord};
 use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
-/// How much a report says.
+/// The level of detail of the terminal output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// What fits a screen.
+    /// Only as much as fits on one screen.
     Brief,
-    /// Also every consequence with its explanation, all evidence, and every check.
+    /// In addition, every consequence with its explanation, all evidence, and every check.
     Verbose,
 }
 
 impl Detail {
-    /// How many characters of a line of evidence, and how many operations, are shown.
+    /// The maximum length of a line of evidence in characters, and the maximum number of operations
+    /// shown.
     const fn capacity(self) -> (usize, usize) {
         match self {
             Detail::Brief => (200, 2),
@@ -53,8 +55,9 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     text
 }
 
-/// The sentence, the primary finding with its evidence, and its consequences. If the run has only
-/// expected findings, the same for those. Empty without findings.
+/// Renders the failure in one sentence, the primary finding with its evidence, and its
+/// consequences. If the run has only expected findings, it renders those. The result is empty if
+/// there are no findings.
 pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) else {
         return String::new();
@@ -92,7 +95,7 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     text
 }
 
-/// ` 11 times, first at 10.460 s`.
+/// Says when and how often a rule was violated, as in ` 11 times, first at 10.460 s`.
 fn when(run: &RunRecord, finding: &Finding) -> String {
     let at = words::moment(run, finding.at);
     match run.count(finding) {

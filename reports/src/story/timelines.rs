@@ -8,9 +8,9 @@ use detsim_record::{History, MemberIndex, PerMember, RaftRole, RaftState, RunRec
 /// A member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberState {
-    /// No process.
+    /// The member has no running process.
     Down,
-    /// A process whose role is not known.
+    /// The member runs, but its role is not known.
     Up,
     /// A follower, or a learner.
     Follower,
@@ -39,15 +39,15 @@ impl MemberState {
 /// An interval in which a member's state, term and leader do not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// When it begins, in nanoseconds.
+    /// The start time, in nanoseconds.
     pub from: u64,
-    /// When it ends.
+    /// The end time, in nanoseconds.
     pub to: u64,
     /// The member's state.
     pub state: MemberState,
-    /// Its term; 0 while it has no role.
+    /// The member's term, or 0 while its role is not known.
     pub term: u64,
-    /// The member index of its known leader.
+    /// The leader that the member knows of.
     pub leader: Option<MemberIndex>,
 }
 
@@ -109,9 +109,9 @@ fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
 #[derive(Clone, Debug, Default)]
 struct Member {
     segments: Vec<Segment>,
-    /// The latest process that was observed.
+    /// The incarnation number of the latest process that was observed.
     incarnation: Option<u32>,
-    /// The latest one that is known to have ended.
+    /// The incarnation number of the latest process that is known to have exited.
     ended: Option<u32>,
 }
 
@@ -160,7 +160,7 @@ impl Member {
     }
 }
 
-/// When the process of which host started (`true`) or ended, in order.
+/// Lists the starts and exits of all processes in chronological order, as (time, host, is a start).
 fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, bool)> {
     let processes = &history.facts().processes;
     let first_start = |host| Some((processes.starts(host).next()?, host, true));
@@ -173,9 +173,11 @@ fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, bool)> {
     all
 }
 
+/// Applies an observed Raft state to the timeline of its member.
 fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &RaftState) {
     let Some(member) = members.at_mut(seen.member) else { return };
-    // The last state of a process is recorded when it ends, and its successor may have started.
+    // A process's last state can be recorded after its exit, and must not overwrite its successor's
+    // state.
     if member.ended.is_some_and(|ended| seen.incarnation <= ended) {
         return;
     }

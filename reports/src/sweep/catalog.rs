@@ -1,5 +1,5 @@
-//! Describes scenarios in the HTML report of many runs. Each row of that report gets the scenario's
-//! description, and a link to a report with the scenario's text.
+//! Describes the scenarios in the HTML report of many runs. Each row of that report gets the
+//! scenario's description, and a link to a second HTML file with the scenario's source.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use maud::{Markup, html};
 use super::STYLE;
 use crate::render::html::{address, document};
 
-/// The file name of the report of texts, beside the index.
+/// The name of the HTML file with the scenarios' sources. It is written next to `index.html`.
 pub const FILE: &str = "scenarios.html";
 
 /// The scenarios that were run.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
-    /// All of them, by name.
+    /// The scenarios, by name.
     pub scenarios: BTreeMap<String, Entry>,
-    /// What they found as expected.
+    /// The violations that scenarios caused on purpose.
     pub found: Vec<Found>,
 }
 
 /// What is shown of one scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Entry {
-    /// Its header comment, as one paragraph.
+    /// The scenario's header comment, as one paragraph.
     pub description: String,
-    /// The script.
+    /// The scenario's source.
     pub text: String,
-    /// The command that writes the report of one of its runs.
+    /// The command that writes the HTML report of one of the scenario's runs.
     pub explain: String,
 }
 
@@ -43,7 +43,7 @@ pub struct Found {
 }
 
 impl Catalog {
-    /// The report of all texts.
+    /// Renders the HTML file with the sources of all scenarios.
     pub fn html(&self) -> String {
         let body = html! {
             header { h1 { "Scenarios" } p { a href="index.html" { "Back to the runs" } } }
@@ -58,7 +58,7 @@ impl Catalog {
         document("scenarios", STYLE, &body)
     }
 
-    /// A scenario's name, linked to its text, above its description.
+    /// Renders a scenario's name as a link to its source, followed by its description.
     pub(super) fn describe(&self, name: &str) -> Markup {
         let known = self.scenarios.iter().enumerate().find(|(_, (known, _))| *known == name);
         let Some((number, (_, entry))) = known else { return html! { (name) } };
@@ -68,7 +68,7 @@ impl Catalog {
         }
     }
 
-    /// The findings that scenarios expect, and how to get the report of any other run.
+    /// Lists the findings that scenarios expect, and says how to get the report of any other run.
     pub(super) fn demonstrations(&self) -> Markup {
         html! {
             @if !self.found.is_empty() {

@@ -1,4 +1,4 @@
-//! Reports of a real server's line coverage: for the terminal, the report, JSON and `go tool
+//! Renders the line coverage of a real server for the terminal, as HTML, as JSON, and for `go tool
 //! cover`.
 
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ use maud::{Markup, html};
 use crate::cells;
 use crate::render::table::Table;
 
-/// The name of the profile in a sweep's directory.
+/// The name of the Go coverage profile in a sweep's output directory.
 pub const PROFILE: &str = "cover.out";
 
 fn share(lines: &Lines<'_>, has_file: impl Fn(&str) -> bool) -> Share {
     lines.iter().filter(|((file, _), _)| has_file(file)).map(|(_, was)| *was).collect()
 }
 
-/// Rounded down, so that 100% means all.
+/// Formats a percentage. It is rounded down, so that 100% means that every line ran.
 fn percent(share: Share) -> String {
     format!("{}%", share.executed * 100 / share.lines.max(1))
 }
@@ -28,7 +28,8 @@ fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
     all.into_iter().map(|(package, lines)| (package, lines.into_iter().collect())).collect()
 }
 
-/// The changed lines, and for each file those that never ran: `lease/lessor.go:12-14,20`.
+/// Returns the coverage of the lines that a patch changed, and for each file the changed lines that
+/// never ran, as in `lease/lessor.go:12-14,20`. Returns `None` if no patch was given.
 fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
     let mut all = Vec::new();
     let mut missed = Vec::new();
@@ -46,7 +47,7 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
     Some((all.into_iter().collect(), missed))
 }
 
-/// Lines for the terminal.
+/// Summarizes the coverage for a terminal.
 pub fn summary(code: &CodeCoverage) -> String {
     let lines = code.lines();
     let core = share(&lines, is_core);
@@ -92,13 +93,15 @@ pub fn json(code: &CodeCoverage) -> serde_json::Value {
 pub fn profile(code: &CodeCoverage) -> String {
     let mut text = "mode: set\n".to_owned();
     for ((file, line), was) in code.lines() {
-        // Go's table has no columns. The tool ends a block at the end of its last line.
+        // Go's line table has no columns. Column 1000 makes the tool extend the block to the end of
+        // the line.
         let _ = writeln!(text, "{file}:{line}.1,{line}.1000 1 {}", u8::from(was));
     }
     text
 }
 
-/// The section of a report: each package, and in it each function, the least covered first.
+/// Renders the HTML section. It lists the packages, and within each the functions with the most
+/// unexecuted lines first.
 pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
         let mut table =

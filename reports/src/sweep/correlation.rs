@@ -14,7 +14,7 @@ use detsim_record::words::counted;
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
-/// Significance level: a spurious correlation is expected once in this many sweeps.
+/// Sets the significance level: a spurious correlation is expected once in this many sweeps.
 const SWEEPS_PER_FALSE_POSITIVE: f64 = 20.0;
 
 /// A feature that is more common in a failure's runs than in passing runs.
@@ -28,32 +28,33 @@ pub struct CorrelatedFeature<'a> {
     pub passed: u64,
 }
 
-/// What the runs of a failure share.
+/// The features that distinguish the runs of one failure from passing runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Correlation<'a> {
     /// The failure's signature.
     pub signature: &'a str,
     /// How many runs have this failure.
     pub failed: u64,
-    /// How many passed.
+    /// How many runs of the sweep passed.
     pub passed: u64,
     /// The distinguishing features, most significant first.
     pub common: Vec<CorrelatedFeature<'a>>,
 }
 
-/// Runs that ended alike.
+/// A group of runs: either all passing runs, or all runs with one signature.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Sample {
     runs: u64,
-    /// How many of them have each feature, goal and request outcome.
+    /// How many of the runs have each feature, coverage goal and request outcome.
     traits: BTreeMap<String, u64>,
 }
 
-/// How often passing runs, and the runs of each failure, have each trait.
+/// How often each trait (feature, coverage goal or request outcome) occurs in passing runs, and in
+/// the runs of each failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
     passed: Sample,
-    /// By signature.
+    /// The failing runs, by signature.
     failed: BTreeMap<String, Sample>,
 }
 
@@ -85,7 +86,7 @@ pub fn shared(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
         for (name, &failed) in traits {
             let passed = passed.get(name).copied().unwrap_or(0);
             let evidence = evidence((failed, count), (passed, healthy));
-            // Any single run has many features that others lack.
+            // A failure with a single run proves nothing, because every run has some rare features.
             if evidence > least && count > 1 {
                 common.push((evidence, CorrelatedFeature { name, failed, passed }));
             }

@@ -1,5 +1,5 @@
-//! The HTML report of many runs. It has their verdicts, the failures grouped by signature with
-//! links to their own reports, a grid of scenarios by seeds, and the slowest runs.
+//! Renders the HTML report of many runs. It shows their verdicts, the failures grouped by signature
+//! with links to the runs' own reports, a grid of scenarios by seeds, and the slowest runs.
 
 pub mod catalog;
 pub mod code;
@@ -39,14 +39,14 @@ const LISTED_MAX: usize = 25;
 /// The number of slowest runs listed.
 const SLOWEST: usize = 10;
 
-/// The report of many runs, ending with the sections in `last`. Links are the summaries' report
-/// paths.
+/// Renders the HTML report of many runs, and appends the sections in `last`. Each run links to the
+/// path in its `html_report`.
 pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup) -> String {
     document(title, STYLE, &body(title, runs, catalog, &[], &catalog.demonstrations(), last))
 }
 
-/// The report body, with extra header `measurements`, and extra sections after the failures
-/// (`second`) and at the end (`last`).
+/// Renders the body of the report. The caller adds `measurements` to the header, the sections in
+/// `second` after the failures, and those in `last` at the end.
 fn body(
     title: &str,
     runs: &[RunSummary],
@@ -209,7 +209,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
     }
 }
 
-/// A cell for each seed, or proportions where there are too many.
+/// Draws a coloured cell for each seed. With too many seeds, it draws one bar per verdict instead.
 fn seeds(runs: &[&RunSummary], totals: &Totals) -> Markup {
     html! {
         span.cells {

@@ -1,4 +1,5 @@
-//! The matrix of how many runs of a sweep were in two states at once.
+//! Counts the runs of a sweep in which two states of the cluster, such as an election and a
+//! snapshot transfer, held at the same time.
 
 use maud::Markup;
 
@@ -6,13 +7,14 @@ use super::requests::Reached;
 use super::swarm::CoverageGoal;
 use crate::render::table::{Cell, Table};
 
-/// The name under which runs list two states that have met, or one that has occurred.
+/// The key under which runs record that two states overlapped: `first+second`. If both indices are
+/// equal, it is the name of that one state.
 fn name(states: &[CoverageGoal<'_>], one: usize, other: usize) -> String {
     let [first, second] = [one.min(other), one.max(other)].map(|index| states[index].name);
     if one == other { first.to_owned() } else { format!("{first}+{second}") }
 }
 
-/// Each pair of different states, with the number of runs in which they met.
+/// Lists each pair of different states with the number of runs in which they overlapped.
 pub fn counts(reached: &Reached, states: &[CoverageGoal<'_>]) -> Vec<(String, u64)> {
     let counts = reached.counts();
     let pairs =
@@ -20,7 +22,7 @@ pub fn counts(reached: &Reached, states: &[CoverageGoal<'_>]) -> Vec<(String, u6
     pairs.map(|pair| (pair.clone(), counts.get(&*pair).copied().unwrap_or(0))).collect()
 }
 
-/// A line for the terminal; none if there are no states.
+/// Says in one terminal line how many pairs overlapped. The result is empty if there are no states.
 pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
     let all = counts(reached, states);
     let met = all.iter().filter(|(_, runs)| *runs > 0).count();
@@ -30,7 +32,7 @@ pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
     }
 }
 
-/// The matrix for a report.
+/// Renders the matrix of overlaps as a section of the HTML report.
 pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
     let mut table = Table::new(["state", "meaning"])
         .numbers((1..=states.len()).map(|number| number.to_string()));

@@ -1,4 +1,5 @@
-//! Request coverage over many runs: a table of requests by outcome. Empty cells are untested.
+//! Counts how many runs saw each kind of request end with each outcome. A combination that no run
+//! saw is untested.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ pub struct Table<'a> {
     pub endings: Vec<&'a str>,
 }
 
-/// Goals or cells (`put lease: is refused`), each with its run count and lowest-seed run.
+/// Maps each coverage goal or request outcome (such as `put lease: is refused`) to the number of
+/// runs that reached it, and the seed and scenario of the first such run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached(BTreeMap<String, (u64, (u64, String))>);
 
@@ -38,12 +40,13 @@ impl Reached {
         self.0.iter().map(|(cell, (count, _))| (cell.as_str(), *count)).collect()
     }
 
-    /// The seed and scenario of the last run, in seed order, that was the first to reach a cell.
+    /// The seed and scenario of the last run, in seed order, that reached something new.
     pub(super) fn newest(&self) -> Option<(u64, &str)> {
         self.0.values().map(|(_, (seed, scenario))| (*seed, scenario.as_str())).max()
     }
 
-    /// One line for the terminal; empty if the table is.
+    /// Says in one terminal line how many cells of the table were reached. The result is empty if
+    /// the table has no cells.
     pub fn summary(&self, table: &Table<'_>) -> String {
         match table.requests.len() * table.endings.len() {
             0 => String::new(),
@@ -63,7 +66,7 @@ impl Reached {
         }
     }
 
-    /// The table for a report.
+    /// Renders the table as a section of the HTML report.
     pub fn section(&self, table: &Table<'_>) -> Markup {
         let mut shown = table::Table::new(["request"]).numbers(table.endings.iter().copied());
         for request in &table.requests {

@@ -14,25 +14,27 @@ use detsim_results::run_summary::RunSummary;
 /// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
-    /// Its run.
+    /// The summary of the seed's run.
     #[serde(rename = "outline")]
     pub summary: RunSummary,
-    /// The names of the drawn features: `nemesis kill`.
+    /// The names of the features that the seed chose, such as `nemesis kill`.
     pub features: Vec<String>,
-    /// The names of the goals that it reached, of its states, and of those that overlapped.
+    /// The names of the coverage goals and states that the run reached, and of the pairs of states
+    /// that overlapped.
     pub goals: Vec<String>,
-    /// The names of its profiles, each with whether it reached what that exists for.
+    /// The names of the run's profiles, each with whether the run reached the situation that the
+    /// profile is meant to test (its "subject").
     #[serde(default)]
     pub subjects: Vec<(String, bool)>,
-    /// How its requests ended, `put lease: is refused`.
+    /// The outcomes of the run's requests, such as `put lease: is refused`.
     #[serde(default)]
     pub requests: Vec<String>,
     /// How many obligations each rule checked and exempted.
     #[serde(default)]
     pub obligations: Counts,
-    /// It ran twice, and the traces were compared.
+    /// Whether the seed was run twice to check determinism.
     pub repeated: bool,
-    /// The scenario that was drawn.
+    /// The source of the generated scenario.
     pub script: String,
 }
 
@@ -45,7 +47,7 @@ impl SeedResult {
     }
 }
 
-/// The seeds that have drawn a feature.
+/// Totals over the seeds that chose one feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct FeatureTally {
     pub seeds: u64,
@@ -60,13 +62,14 @@ pub struct Results {
     pub runs: Vec<RunSummary>,
     /// For each kind of warning, a run that was repeated with that warning as a failure.
     pub warned: Vec<RunSummary>,
-    /// The goals that were reached.
+    /// The coverage goals that were reached.
     pub goals: Reached,
     /// The outcomes of requests that occurred.
     pub requests: Reached,
     /// The lines of a real server that were executed, if that was measured.
     pub code: Option<CodeCoverage>,
-    /// By profile: how many seeds reached its subject, and how many it had.
+    /// For each profile, the number of seeds that reached its subject, and its total number of
+    /// seeds.
     pub(super) subjects: BTreeMap<String, (u64, u64)>,
     pub(super) features: BTreeMap<String, FeatureTally>,
     pub(super) obligations: Totals,
@@ -76,7 +79,7 @@ pub struct Results {
 }
 
 impl Results {
-    /// Adds a run that is not among them yet.
+    /// Adds a run. The caller must not add the same run twice.
     pub fn add(&mut self, run: SeedResult) {
         self.traits.add(&run);
         self.repeated += u64::from(run.repeated);
@@ -95,7 +98,8 @@ impl Results {
             tally.failed += u64::from(summary.has_failed());
             tally.cpu_ns += summary.cpu_ns;
         }
-        // The original lies among the freed blocks of its run, whose pages it would keep resident.
+        // Store a clone. The original's allocations are scattered among the freed memory of its
+        // run, and would keep those pages resident.
         self.runs.push(summary.clone());
     }
 
@@ -111,8 +115,8 @@ impl Results {
         (cost > 0).then(|| (hour / u128::from(cost)) as u64)
     }
 
-    /// The 1-based position, in seed order, of the last run that reached a new goal or request
-    /// outcome; 0 if none did.
+    /// The 1-based position, in seed order, of the last run that reached a new coverage goal or
+    /// request outcome. It is 0 if no run reached any.
     pub(super) fn last_new_coverage(&self) -> usize {
         let last = self.goals.newest().max(self.requests.newest());
         self.runs.iter().filter(|run| Some((run.seed, run.scenario.as_str())) <= last).count()

@@ -1,4 +1,5 @@
-//! Which difficult situations the applications of a sweep have met, and how they fared.
+//! Reports which difficult situations the applications under test met during a sweep, and whether
+//! those runs passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +11,14 @@ use serde::Serialize;
 use crate::cells;
 use crate::render::table::Table;
 
-/// What became of the runs that met a situation. The rest failed, or are undecided.
+/// The results of the runs that met one situation. Runs that neither survived nor warned have
+/// failed or are undecided.
 #[derive(Clone, Copy, Default, Serialize)]
 pub(super) struct Counts {
     runs: u64,
-    /// They passed without a warning.
+    /// The runs that passed without a warning.
     survived: u64,
+    /// The runs that passed with a warning.
     warned: u64,
 }
 
@@ -41,7 +44,8 @@ fn has_reached_an_app(met: &[Situation]) -> bool {
     met.iter().any(|situation| *situation != Situation::AnyFault)
 }
 
-/// The situations that were met, and sentences about the rest.
+/// Returns a table of the situations that the applications met, and notes on what remained
+/// untested.
 fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
     let mut table =
         Table::new(["the applications met"]).numbers(["runs", "survived", "warned", "not passed"]);
@@ -92,7 +96,8 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
     (table, notes)
 }
 
-/// For a terminal; empty if no run had an application.
+/// Renders the table and the notes for a terminal. The result is empty if no run had an
+/// application.
 pub fn text(runs: &[RunSummary]) -> String {
     let (table, notes) = table(runs);
     let table = (!table.is_empty()).then(|| format!("\n{}", table.text()));

@@ -1,5 +1,6 @@
-//! Reports of a swarm sweep, where each run has its own configuration: verdicts, goals reached and
-//! missed, and the failure rate of each feature.
+//! Renders the reports of a swarm sweep, in which each seed generates its own scenario. They show
+//! the verdicts, the coverage goals that were reached and missed, and the failure rate of each
+//! feature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -19,30 +20,30 @@ use detsim_record::words::seconds;
 /// A condition that a sweep should reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoverageGoal<'a> {
-    /// Its name.
+    /// The coverage goal's name.
     pub name: &'a str,
-    /// Its description.
+    /// A description of the condition.
     pub meaning: &'a str,
 }
 
-/// What a sweep could reach.
+/// Everything that a sweep could cover, against which its actual coverage is reported.
 #[derive(Clone, Debug, Default)]
 pub struct CoverageGoals<'a> {
-    /// Goals, in display order.
+    /// The coverage goals, in display order.
     pub goals: Vec<CoverageGoal<'a>>,
     /// The states that may overlap, in display order.
     pub states: Vec<CoverageGoal<'a>>,
-    /// Requests, and how each can end.
+    /// The kinds of request and their possible outcomes.
     pub requested: requests::Table<'a>,
     /// All rules, as `checker/rule`.
     pub rules: Vec<String>,
-    /// What the sweep cannot draw, each with its reason.
+    /// The features that this sweep cannot generate, each with the reason.
     pub left_out: Vec<String>,
     /// What was changed or assumed when deployment files were read.
     pub caveats: Vec<String>,
 }
 
-/// How many seeds reached each goal, in the goals' order.
+/// Pairs each coverage goal with the number of seeds that reached it.
 pub fn reached<'a>(
     results: &Results,
     coverage: &[CoverageGoal<'a>],
@@ -52,7 +53,8 @@ pub fn reached<'a>(
     coverage.iter().map(|goal| (*goal, count(goal))).collect()
 }
 
-/// Lines for the terminal on rate, repetitions and coverage. Only the report names the gaps.
+/// Summarizes the sweep's speed, determinism checks and coverage for a terminal. The individual
+/// gaps are listed only in the HTML report.
 pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut text = String::new();
     let runs = counted(results.runs.len(), "runs");
@@ -76,12 +78,13 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     text + &correlation::summary(&results.traits)
 }
 
-/// Lines on what was not drawn, was changed in the server, or was seldom reached.
+/// The lines of [`limits`], followed by those of [`weak_profiles`].
 fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     limits(results, coverage).into_iter().chain(weak_profiles(results).into_values()).collect()
 }
 
-/// Lines on what was not drawn, was changed in the server, or was not measured.
+/// Describes what the sweep could not generate, what it changed in the server, and what it did not
+/// measure.
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = coverage.caveats.clone();
     lines.extend(coverage.left_out.iter().map(|feature| format!("not drawn: {feature}")));
@@ -97,9 +100,10 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     lines
 }
 
-/// A line for each profile that seldom reached its subject, by the stem of its file.
+/// Returns a warning for each profile that reached its subject (the situation that it is meant to
+/// test) in fewer than half of its seeds. The keys are the profiles' names.
 pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
-    /// Fewer seeds say little about a profile.
+    /// A profile with fewer seeds than this gets no warning, because the sample is too small.
     const SEEDS_MIN: u64 = 5;
     let weak = results
         .subjects
@@ -115,13 +119,13 @@ pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
     lines.collect()
 }
 
-/// The caveats and the line coverage, for the terminal.
+/// Renders the caveats and the line coverage for a terminal.
 pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let caveats = caveats(results, coverage).into_iter().map(|line| line + "\n");
     caveats.chain(results.code.as_ref().map(code::summary)).collect()
 }
 
-/// The sweep as a JSON object: figures, goals with counts, and those that were never reached.
+/// Returns the sweep's statistics and coverage as a JSON object.
 pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Value {
     let verdicts = Totals::of(&results.runs).by_verdict;
     let mut signatures: BTreeMap<&str, u64> = BTreeMap::new();
@@ -162,7 +166,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     line
 }
 
-/// The report of a sweep.
+/// Renders the HTML report of a sweep.
 pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let mut more = Vec::new();
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
@@ -178,7 +182,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
         (super::situations::section(&results.runs))
         (correlation::section(&results.traits))
     };
-    // Whoever gives a patch has asked which of its lines ran.
+    // A user who passes a patch wants to know which of its lines ran, so expand that section.
     let has_patch = results.code.as_ref().is_some_and(|lines| lines.changed.is_some());
     let last = html! {
         section { details open[has_patch] {
@@ -227,7 +231,7 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
     }
 }
 
-/// How many seeds had a feature, how many of these failed, and what they cost.
+/// Tabulates, for each feature, its number of seeds, its failures and its CPU time.
 fn features(results: &Results) -> Markup {
     let rows = results.features.iter().map(|(feature, tally)| (by_number(feature), *tally));
     let mut table =

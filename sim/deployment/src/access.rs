@@ -1,4 +1,5 @@
-//! Where a launcher lets etcd write. The sandbox has no read-only mounts, so no run would show it.
+//! Models where a unit or a container lets etcd write. The sandbox has no read-only mounts, so a
+//! run would not reveal that the data directory is read-only.
 
 use std::path::{Path, PathBuf};
 
@@ -8,24 +9,27 @@ use crate::container::{Container, Volume};
 /// The directories that a unit or a container makes writable or read-only.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// What relative paths count from; empty for `/`.
+    /// The directory against which relative paths are resolved. An empty path means `/`.
     pub working_dir: PathBuf,
-    /// Each directory with the setting that makes it read-only, if one does. The deepest counts.
+    /// Directories, each with the setting that makes it read-only, or `None` if it is writable. For
+    /// a given path, the deepest enclosing directory applies.
     pub directories: Vec<(PathBuf, Option<ReadOnly>)>,
 }
 
-/// A setting that makes a directory read-only, as it is spelled, with its place.
+/// The name and place of a setting that makes a directory read-only.
 pub type ReadOnly = (&'static str, Place);
 
 impl Access {
-    /// That of a container, from what makes its root, and its mount at a directory, read-only.
+    /// The access rules of a container. `root` is the setting that makes its root file system
+    /// read-only, and `mount` returns the setting that does so for the mount at a directory.
     pub fn of(
         container: &Container,
         root: Option<ReadOnly>,
         mount: impl Fn(&str) -> Option<ReadOnly>,
     ) -> Access {
         let mounts = container.mounts.iter().map(|(at, _)| (at.into(), mount(at)));
-        // Volumes that cannot be seen may be mounted anywhere.
+        // With `volumes_from`, unknown writable volumes may be mounted anywhere, so ignore a
+        // read-only root.
         let root = ("/".into(), root.filter(|_| container.root != Volume::Other));
         Access {
             working_dir: container.working_dir.clone(),
@@ -33,7 +37,7 @@ impl Access {
         }
     }
 
-    /// What makes an absolute path read-only.
+    /// The setting that makes an absolute path read-only, or `None` if the path is writable.
     pub fn denial(&self, path: &Path) -> Option<&ReadOnly> {
         let holding = self.directories.iter().filter(|(directory, _)| path.starts_with(directory));
         holding.max_by_key(|(directory, _)| directory.components().count())?.1.as_ref()

@@ -20,7 +20,8 @@ const LISTENING: [&str; 5] = [
 
 const FOR_LOGS: &str = "detsim must be able to read the log";
 
-/// A flag, what a value of it becomes, and why. An empty value removes the flag.
+/// A flag, a function that returns a replacement for an unsupported value, and the reason for the
+/// replacement. An empty replacement removes the flag.
 type Rule = (&'static str, fn(&str) -> Option<String>, &'static str);
 
 const RULES: &[Rule] = &[
@@ -60,6 +61,7 @@ const RULES: &[Rule] = &[
     ),
 ];
 
+/// Adapts all members to the sandbox, and records each change. Fails if a member uses discovery.
 pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, changes, guesses, .. } = deployment;
     for member in members.iter_mut() {
@@ -109,7 +111,8 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     Ok(())
 }
 
-/// The sandbox has no containers, so data lies where scripts on the host find it.
+/// Replaces the container's paths of the data and the WAL with the host's paths. The sandbox has no
+/// containers, and an operator's scripts expect the data at the host's paths.
 pub fn use_host_paths(member: &mut Member) {
     for flag in ["data-dir", "wal-dir"] {
         let source = member.get(flag).and_then(|path| member.container.as_ref()?.source_of(&path));
@@ -119,7 +122,8 @@ pub fn use_host_paths(member: &mut Member) {
     }
 }
 
-/// Nor does it forward ports, so a member listens on the port under which it is advertised.
+/// The sandbox does not forward ports. If a member advertises a port that its container publishes
+/// under another number, this makes the member listen on the advertised port too.
 fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
     for (outer, inner) in member
         .container
@@ -151,7 +155,7 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
     }
 }
 
-/// Sets or removes a flag, and says so.
+/// Sets a flag, or removes it if `value` is empty. Returns a sentence that reports the change.
 fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> Located {
     let place = member.place_of(flag);
     let name = member.setting(flag).map_or(flag.to_owned(), |setting| setting.spelled());
@@ -186,7 +190,8 @@ fn replace_ipv6(deployment: &mut Deployment) {
             false => Ipv4Addr::UNSPECIFIED,
         };
         let pairs = [format!("[{host}]"), host.clone()].map(|old| (old, address.to_string()));
-        // A bare `::` is also a part of other addresses.
+        // Replace an unbracketed host only if it is routable: `::` and `::1` also occur within
+        // other addresses.
         let pairs = &pairs[..if url::is_routable(&host) { 2 } else { 1 }];
         deployment.members.iter_mut().for_each(|member| member.replace(pairs, true));
         deployment
@@ -195,8 +200,9 @@ fn replace_ipv6(deployment: &mut Deployment) {
     }
 }
 
-/// Members whose peer URLs are different ports of one loopback run on one machine. In the sandbox
-/// each has a host of its own, so they get an address in common.
+/// If the peer URLs are different ports of the loopback address, the members run on one machine.
+/// The sandbox gives each member its own host, so this replaces the loopback address with one that
+/// all hosts share.
 fn share_loopback(deployment: &mut Deployment) {
     let urls = deployment.members.iter().flat_map(|member| member.peer_urls());
     let local = BTreeSet::from_iter(urls.filter(|address| url::has_loopback_host(address)));
@@ -220,6 +226,7 @@ impl Deployment {
     }
 }
 
+/// Gives each member's host its IPv4 addresses and DNS names.
 fn assign_addresses(deployment: &mut Deployment) {
     let shared = deployment.shared_hosts();
     for index in 0..deployment.members.len() {
@@ -227,8 +234,8 @@ fn assign_addresses(deployment: &mut Deployment) {
         let member = &mut deployment.members[index];
         let routable: Vec<String> =
             member.hosts().into_iter().filter(|host| url::is_routable(host)).collect();
-        // An address that it only advertises to clients may be another's, or that of a load
-        // balancer.
+        // A shared address that a member only advertises to clients may belong to another member or
+        // to a load balancer.
         let belongs_to_member = |host: &&String| {
             ["listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"]
                 .iter()
@@ -247,7 +254,8 @@ fn assign_addresses(deployment: &mut Deployment) {
         let names = routable.into_iter().chain(own);
         let names =
             names.filter(|name| url::is_routable(name) && name.parse::<Ipv4Addr>().is_err());
-        // Compose resolves only the names of services, unless a name is one of a wider DNS.
+        // If the file lists the member's DNS names, a name without a dot resolves only if it is
+        // among them.
         let is_known = |name: &String| member.aliases.is_none() || name.contains('.');
         let names = names.filter(is_known).chain(member.aliases.clone().unwrap_or_default());
         member.aliases = Some(BTreeSet::from_iter(names).into_iter().collect());

@@ -1,4 +1,5 @@
-//! What reading a configuration finds besides its settings: guesses, mistakes, and their remedies.
+//! The types for what reading a configuration yields besides settings: guesses about missing
+//! information, mistakes, and their remedies.
 
 use std::fmt;
 
@@ -6,19 +7,20 @@ use detsim_record::Located;
 
 use crate::{Place, Setting};
 
-/// The part of a cluster's life that a guess or a mistake concerns.
+/// The aspect of a cluster's operation that a guess or a mistake affects. A rehearsal uses it to
+/// decide which of its steps are affected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// Any setting may be another.
+    /// Any setting may differ from what was read.
     Everything,
     /// Whether the cluster comes up.
     #[default]
     FirstStart,
     /// What happens whenever a member is started.
     Starts,
-    /// What a member does that has no data.
+    /// What a member does when it starts without data.
     EmptyDisk,
-    /// The same, and whether the cluster comes up.
+    /// What a member does when it starts without data, and also whether the cluster comes up.
     Bootstrap,
     /// The names and dates in certificates.
     Certificates,
@@ -28,24 +30,26 @@ pub enum Topic {
     Probes,
     /// What an operator's script finds on a host.
     Scripts,
-    /// Which settings there are, beyond those that etcd logs.
+    /// Which settings are in effect, beyond those that etcd logs.
     Settings,
-    /// Whether a member's data outlasts a restart. No step hangs on it: the operator must check.
+    /// Whether a member's data survives a restart. No step depends on this, so the operator must
+    /// check it.
     Storage,
-    /// What else the sandbox lacks of a real host. No step hangs on that either.
+    /// Other differences between the sandbox and a real host. No step depends on these.
     Host,
 }
 
-/// Something that the files do not tell, and that a verdict can hang on.
+/// Something that the files do not reveal, and that a verdict can depend on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Guess {
-    /// What it concerns.
+    /// The aspect of the cluster that the guess affects.
     pub topic: Topic,
-    /// What is not known, as a sentence that begins with its place.
+    /// What is not known, and where in the files the question arises.
     pub what: Located,
-    /// What would settle it, as a sentence.
+    /// What the user can do to remove the uncertainty, as a sentence.
     pub settled_by: String,
-    /// The values of the settings that it names, if `what` leaves them out.
+    /// The values of the settings that `what` names. They are not shown, but `is_like` compares
+    /// them.
     pub values: String,
 }
 
@@ -64,26 +68,26 @@ impl Guess {
 /// A mistake in a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Where it is.
+    /// The file and line of the mistake.
     pub place: Place,
     /// What is wrong, in sentences.
     pub what: String,
-    /// A real cluster fails with it, even if the one in the sandbox does not.
+    /// Whether a real cluster fails because of the mistake, even if the simulated one does not.
     pub is_fatal: bool,
-    /// What it concerns.
+    /// The aspect of the cluster that the mistake affects.
     pub topic: Topic,
-    /// What fixes it.
+    /// How to fix the mistake.
     pub remedy: Remedy,
 }
 
-/// A change to make.
+/// The fix for a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Remedy {
     /// What to do, as one imperative sentence.
     pub title: String,
-    /// The same as changes of the files, as far as it is one.
+    /// The edits of the files that implement the fix. They are empty if no edit can be derived.
     pub edits: Vec<Edit>,
-    /// What an operator must do besides, in order.
+    /// Further instructions for the operator, in order.
     pub procedure: Vec<Located>,
 }
 
@@ -91,25 +95,26 @@ pub struct Remedy {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum Edit {
-    /// Gives a flag of the member with this name a value. An empty one removes the flag.
+    /// Sets a flag of the named member. An empty value removes the flag.
     Set { member: String, flag: String, value: String },
     /// Removes one flag, variable or key.
     Remove(Setting),
-    /// Replaces the first `old` from a line on.
+    /// Replaces the first occurrence of `old` at or after the line `place`.
     Replace { place: Place, old: String, new: String },
-    /// Adds a line before another, with the same indentation. In YAML it is a key beside `beside`.
+    /// Inserts `line` before the line that has the key `beside`, with the same indentation.
     Insert { place: Place, beside: &'static str, line: String },
-    /// Puts the data on a disk that lasts, which only the operator can choose.
+    /// Moves the data to a persistent disk. It changes no file, because only the operator can
+    /// choose the disk.
     KeepData,
 }
 
 impl Remedy {
-    /// One that consists of these edits.
+    /// A remedy that consists of these edits.
     pub fn new(title: impl Into<String>, edits: impl IntoIterator<Item = Edit>) -> Remedy {
         Remedy { title: title.into(), edits: edits.into_iter().collect(), procedure: Vec::new() }
     }
 
-    /// The same with one more thing to do.
+    /// Appends an instruction for the operator.
     #[must_use]
     pub fn then(mut self, sentence: impl Into<Located>) -> Remedy {
         self.procedure.push(sentence.into());
@@ -124,10 +129,12 @@ impl fmt::Display for Problem {
 }
 
 impl Place {
+    /// A problem at this place that is only a warning, unless a run fails because of it.
     pub(crate) fn warn(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
         Problem { place: self.clone(), what: what.into(), remedy, ..Problem::default() }
     }
 
+    /// A problem at this place with which a real cluster certainly fails.
     pub(crate) fn reject(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
         Problem { is_fatal: true, ..self.warn(what, remedy) }
     }
@@ -141,12 +148,12 @@ impl Place {
         Located { file: self.file.clone(), line: self.line, text: text.into() }
     }
 
-    /// The edit that replaces the first `old` from this line on.
+    /// The edit that replaces the first occurrence of `old` at or after this line.
     pub fn replace(&self, old: &str, new: &str) -> Edit {
         Edit::Replace { place: self.clone(), old: old.to_owned(), new: new.to_owned() }
     }
 
-    /// The edit that adds a line before this one, which has the key `beside`.
+    /// The edit that inserts `line` before this line, which must have the key `beside`.
     pub fn insert(&self, beside: &'static str, line: &str) -> Edit {
         Edit::Insert { place: self.clone(), beside, line: line.to_owned() }
     }

@@ -7,8 +7,9 @@ const TRUST: &str = "peer-trusted-ca-file";
 const SECTION: &str = "peer-transport-security";
 
 impl Member {
-    /// The same member, with what it lacks to talk to peers that are configured like `other`: their
-    /// TLS settings, or their certificate authorities. `None` if it lacks nothing.
+    /// Returns this member with the TLS settings or certificate authorities that it needs in order
+    /// to talk to peers configured like `other`. Returns `None` if it needs no addition, or none
+    /// can help.
     pub fn trusting(&self, other: &Member) -> Option<Member> {
         if !other.has_tls("peer") {
             return None;

@@ -1,5 +1,6 @@
-//! Reads the names, usages, lifetimes and issuers of certificates, from which a scenario issues
-//! stand-ins. For a file that is not found, it assumes a certificate that fits.
+//! Reads the names, usages, lifetimes and issuers of the user's certificates. detsim never reads
+//! private keys, so a scenario issues stand-in certificates with the same properties. If a file is
+//! not found, a suitable certificate is assumed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,10 +21,11 @@ const DAY_S: i64 = 86_400;
 /// The signature algorithms with SHA-1, for RSA and for ECDSA. Source: RFC 3279, section 2.2.
 const WITH_SHA1: [&str; 2] = ["1.2.840.113549.1.1.5", "1.2.840.10045.4.1"];
 
-/// Where Go finds the system's authorities.
+/// The file in which Go looks for the system's certificate authorities.
 const SYSTEM_TRUST: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-/// The flags of a certificate and of its key, and the port for which they are.
+/// The flag of each certificate, the flag of its key, and whether they serve `client` or `peer`
+/// traffic.
 const PAIRS: [(&str, &str, &str); 4] = [
     ("cert-file", "key-file", "client"),
     ("client-cert-file", "client-key-file", "client"),
@@ -31,7 +33,7 @@ const PAIRS: [(&str, &str, &str); 4] = [
     ("peer-client-cert-file", "peer-client-key-file", "peer"),
 ];
 
-/// What identifies an authority: its distinguished name, and the ID of its key if that is given.
+/// Identifies a certificate authority by its distinguished name and, if known, its key ID.
 #[derive(Clone, Debug, Default)]
 struct Identity(Vec<u8>, Option<Vec<u8>>);
 
@@ -42,12 +44,14 @@ impl Identity {
     }
 }
 
+/// A certificate authority that the configuration refers to.
 #[derive(Clone, Debug, Default)]
 pub struct Authority {
     identity: Identity,
-    /// Its name in the scenario.
+    /// The authority's name in the scenario.
     pub name: String,
-    /// The file with its certificate, and the seconds until that expires, if it was read.
+    /// The file with the authority's certificate, and the seconds until it expires. This is `None`
+    /// if the certificate was not read.
     pub read: Option<(String, i64)>,
 }
 
@@ -86,7 +90,7 @@ fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     let mut certificate =
         Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
     certificate.has_rsa_key = x509.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
-    // A root's signature is not verified.
+    // SHA-1 is harmless in a root certificate, because Go does not verify a root's own signature.
     let is_weak = WITH_SHA1.contains(&&*x509.signature_algorithm.algorithm.to_id_string())
         && x509.subject() != x509.issuer();
     certificate.flaw = is_weak.then_some("is signed with SHA-1, which Go refuses since 1.18");
@@ -111,7 +115,8 @@ fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     Parsed { subject, issuer, certificate }
 }
 
-/// The certificates in the file that a flag names; none if that is not found or holds a key.
+/// Parses the certificates in the file that a flag names. Returns none if the file is not found, or
+/// is also named as a key file.
 fn parse(
     files: &mut Files,
     member: &Member,
@@ -143,7 +148,7 @@ fn parse(
         };
         all.push(described.map_or_else(malformed, Ok)?);
     }
-    // What follows a private key is not read.
+    // Reading stops at a private key, so a file that has one may still have a certificate after it.
     if all.is_empty() && !has_key {
         return text.at(0).refuse(format!(
             "{flag} names this file, but it contains no certificate in PEM format"
@@ -152,7 +157,7 @@ fn parse(
     Ok(all)
 }
 
-/// The index of an authority, which is added if it is new.
+/// Returns the index of an authority in `all`, and adds the authority if it is new.
 fn authority(all: &mut Vec<Authority>, (identity, name): &(Identity, String)) -> usize {
     all.iter().position(|known| known.identity.is(identity)).unwrap_or_else(|| {
         let plain = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
@@ -169,7 +174,8 @@ fn trust_flag(side: &str) -> &'static str {
     if side == "peer" { "peer-trusted-ca-file" } else { "trusted-ca-file" }
 }
 
-/// Reads the certificates and trusted authorities of all members, as far as they are found.
+/// Reads the certificates and trusted authorities of all members. Files that are not found are
+/// skipped.
 pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Result<(), Unreadable> {
     let Deployment { members, authorities, .. } = deployment;
     for member in members.iter_mut() {
@@ -218,7 +224,8 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
     Ok(())
 }
 
-/// Makes up the certificates and trusted authorities whose files were not read.
+/// Invents suitable certificates and trusted authorities for the files that were not read, and
+/// records that as a guess.
 pub fn assume_missing(deployment: &mut Deployment) {
     let Deployment { members, authorities, guesses, .. } = deployment;
     let mut assumed = BTreeSet::new();
@@ -299,7 +306,8 @@ impl Deployment {
         self.members.iter().any(|member| !member.in_use().is_empty())
     }
 
-    /// The file of the certificate that expires first, and the whole days until then.
+    /// The file of the certificate that expires first, and the number of whole days until it
+    /// expires.
     pub fn first_expiry(&self) -> Option<(String, i64)> {
         let used = self.members.iter().flat_map(Member::in_use).map(|(_, certificate)| certificate);
         let all = used
@@ -308,7 +316,7 @@ impl Deployment {
         all.min_by_key(|(_, left)| *left).map(|(file, left)| (file.clone(), left.div_euclid(DAY_S)))
     }
 
-    /// What is wrong with the certificates that were read.
+    /// Finds the problems of the certificates that were read.
     pub(crate) fn certificate_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let reissue = |file: &str| {
@@ -339,6 +347,8 @@ impl Deployment {
         problems
     }
 
+    /// Finds the flaws of a certificate that a member presents on its `client` or `peer` port. Each
+    /// is the predicate of a sentence about the certificate.
     fn problems(&self, member: &Member, side: &str, certificate: &Certificate) -> Vec<String> {
         let flag =
             if side == "peer" { "initial-advertise-peer-urls" } else { "advertise-client-urls" };
@@ -350,7 +360,8 @@ impl Deployment {
             unnamed.map(|url| format!("has no alternative name for {url}")).collect();
         let dials = match side {
             "peer" => self.members.len() > 1 && member.get("peer-client-cert-file").is_none(),
-            // The JSON gateway is a client of its own member.
+            // etcd's JSON gateway connects to its own member, and presents the server's
+            // certificate.
             _ => {
                 member.get("trusted-ca-file").is_some() && member.get("client-cert-file").is_none()
             }
@@ -388,8 +399,9 @@ impl Deployment {
 }
 
 impl Member {
-    /// Peers accept a certificate that has neither the address nor the exact name of its member
-    /// only if the address has a matching PTR record. The sandbox has one for each name.
+    /// Returns a guess if the member's peer certificate is valid only through a wildcard. etcd then
+    /// accepts a connection only if the member's address has a matching PTR record. The sandbox
+    /// always has such a record, but the real network may not.
     fn reverse_lookup(&self) -> Option<Guess> {
         let certificate =
             self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
@@ -410,7 +422,8 @@ impl Member {
         })
     }
 
-    /// The certificates that it presents as a server, each with its port: `client` or `peer`.
+    /// The certificates that the member presents as a server, each with its port: `client` or
+    /// `peer`.
     fn in_use(&self) -> Vec<(&'static str, &Certificate)> {
         let sides = [("client", "cert-file"), ("peer", "peer-cert-file")].into_iter();
         sides

@@ -1,4 +1,4 @@
-//! What a container adds to a member's configuration: its volumes and its networks.
+//! Models the parts of a container that affect a member: its volumes and its networks.
 
 use std::path::{Path, PathBuf};
 
@@ -7,57 +7,61 @@ use std::path::{Path, PathBuf};
 pub enum Volume {
     /// A directory of the host, or a named volume of Compose.
     Host(PathBuf),
-    /// A disk, until the container is replaced: an `emptyDir` or an anonymous volume.
+    /// Disk space that is deleted when the container is replaced: an `emptyDir` or an anonymous
+    /// volume.
     Scratch,
     /// A `tmpfs`.
     Memory,
-    /// Something that lasts and that detsim cannot look into, such as a claim or a secret.
+    /// Persistent storage whose contents detsim cannot see, such as a volume claim or a secret.
     Other,
 }
 
 /// Which network namespace a container has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// That of its host.
+    /// The host's namespace.
     Host,
-    /// That of a pod, whose address is not known in advance.
+    /// A pod's namespace, whose address is not known in advance.
     Pod,
-    /// Its own, attached to these networks of Compose.
+    /// The container's own namespace, attached to these Compose networks.
     Named(Vec<String>),
 }
 
+/// The container in which a member runs.
 #[derive(Clone, Debug)]
 pub struct Container {
     /// Each volume with the directory at which it is mounted.
     pub mounts: Vec<(String, Volume)>,
-    /// What becomes of the files outside all volumes.
+    /// The storage of the files outside all volumes.
     pub root: Volume,
     pub working_dir: PathBuf,
     pub network: Network,
-    /// It shares its machine with the other containers of its file.
+    /// Whether the container shares its machine with the other containers of its file.
     pub is_colocated: bool,
-    /// Its image starts etcd through scripts, as Bitnami's does.
+    /// Whether the image starts etcd through its own scripts, as Bitnami's image does.
     pub has_scripts: bool,
-    /// The size of each claim, by the directory at which it is mounted.
+    /// The size in bytes of each volume claim, with the directory at which it is mounted.
     pub capacities: Vec<(String, u64)>,
-    /// The ports that it publishes under other numbers: that of the host, and its own.
+    /// The ports that are published under another number, as (host port, container port).
     pub published: Vec<(String, String)>,
 }
 
-/// When a member loses its data directory although its disk is intact.
+/// The circumstances in which a member loses its data directory although its disk is intact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volatile {
-    /// Where the data directory is, or what happens to it, as the rest of a sentence about it.
+    /// The reason, as the predicate of a sentence about the directory: `is on no volume`.
     pub why: &'static str,
-    /// When it is stopped and started. A container is then taken to be replaced.
+    /// Whether the data is lost when the member is stopped and started. A restart is assumed to
+    /// replace a container.
     pub at_restart: bool,
-    /// When its host loses power. Data that both destroy does not outlast a crash either.
+    /// Whether the data is lost when the host loses power. If both flags are set, a crash loses it
+    /// too.
     pub at_power_loss: bool,
 }
 
 impl Container {
-    /// Notes that no restart finds the files of the earlier container, as with `docker run` in a
-    /// unit.
+    /// Records that every start creates a new container, as `docker run` in a unit does. Scratch
+    /// volumes then survive no restart.
     pub fn replace_at_each_start(&mut self) {
         let volumes = self.mounts.iter_mut().map(|(_, volume)| volume).chain([&mut self.root]);
         volumes
@@ -73,13 +77,13 @@ impl Container {
         Some((volume, path.strip_prefix(at).ok()?.to_owned()))
     }
 
-    /// Where a path of the container is on its host.
+    /// Translates a path in the container to the path on the host, if a host volume holds it.
     pub fn source_of(&self, path: &str) -> Option<PathBuf> {
         let (Volume::Host(source), rest) = self.mount_of(path)? else { return None };
         Some(source.components().chain(rest.components()).collect())
     }
 
-    /// Where a path of its host is in the container.
+    /// Translates a path on the host to the path in the container, if it is mounted there.
     pub fn inside(&self, path: &str) -> Option<String> {
         self.mounts.iter().find_map(|(at, volume)| {
             let Volume::Host(source) = volume else { return None };
@@ -88,7 +92,8 @@ impl Container {
         })
     }
 
-    /// When the files at a path are lost.
+    /// Says when the files at a path in the container are lost. Returns `None` if they are
+    /// persistent.
     pub fn volatile(&self, path: &str) -> Option<Volatile> {
         let (why, volume) = match self.mount_of(path) {
             Some((volume, _)) => ("is on a volume that does not outlive its container", volume),
@@ -104,7 +109,8 @@ impl Container {
     }
 }
 
-/// When the files at a path of a host are lost. Source: file-hierarchy(7).
+/// Says when the files at a path on a host are lost, or returns `None` if they are persistent.
+/// Source: file-hierarchy(7).
 pub fn on_host(path: &Path) -> Option<Volatile> {
     let is_temporary = ["/dev/shm", "/run", "/var/run", "/tmp"]
         .iter()
@@ -113,7 +119,7 @@ pub fn on_host(path: &Path) -> Option<Volatile> {
     is_temporary.then_some(Volatile { why, at_restart: false, at_power_loss: true })
 }
 
-/// The bytes in a quantity of Kubernetes or a size like it: `8Gi`, `2GB`, `8.5e+09`.
+/// Parses a Kubernetes quantity or a similar size into bytes: `8Gi`, `2GB`, `8.5e+09`.
 pub fn bytes(quantity: &str) -> Option<u64> {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let unit = quantity[number.len()..].to_ascii_uppercase();

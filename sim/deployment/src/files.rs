@@ -1,4 +1,5 @@
-//! Reads the user's files, and finds those that they name by their paths on a host.
+//! Reads the user's files. Those files refer to others by their paths on the production host, so
+//! this module also finds the local copies of such files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,13 +8,14 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::{Place, Unreadable};
 
-/// No configuration or certificate is larger.
+/// Larger files are refused, because no configuration or certificate is that large.
 const SIZE_MAX: u64 = 8 << 20;
 
 /// How the first line of a private key ends, in PEM (RFC 7468).
 pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
 
-/// The directories at the root of a host in which its configuration lies.
+/// The directories, relative to a host's root, that contain configuration. A path that includes one
+/// of them reveals which local directory stands for that root.
 const SYSTEM: [&str; 6] =
     ["etc", "usr/lib/systemd", "usr/local/lib/systemd", "lib/systemd", "run/systemd", "var/lib"];
 
@@ -25,12 +27,13 @@ pub struct Text {
 }
 
 impl Text {
-    /// A line of it; 0 for the whole file.
+    /// The place of a line in this file. Line 0 means the whole file.
     pub fn at(&self, line: usize) -> Place {
         Place { file: self.path.display().to_string(), line }
     }
 
-    /// The first line from `from` on that has `needle` and is no comment, or else `from`.
+    /// Finds the first line at or after `from` that contains `needle` and is not a comment. A match
+    /// must not be the prefix of a longer name. Falls back to the line `from`.
     pub fn find(&self, needle: &str, from: usize) -> Place {
         let has = |line: &str| {
             let is_whole = |(at, _)| {
@@ -44,14 +47,15 @@ impl Text {
         self.first(from, has)
     }
 
-    /// The same for a line that begins with a key of YAML.
+    /// Like `find`, for a line that begins with the YAML key `key`.
     pub fn find_key(&self, key: &str, from: usize) -> Place {
         self.first(from, |line| {
             line.split(':').next().is_some_and(|first| first.trim_matches([' ', '"', '\'']) == key)
         })
     }
 
-    /// Its lines from one on and before another, which keep their numbers.
+    /// Returns the lines `from..to`. Earlier lines are left blank, so that line numbers stay the
+    /// same.
     pub fn part(&self, from: usize, to: usize) -> Text {
         let lines = (1..to).zip(self.text.split_inclusive('\n'));
         let text = lines.map(|(number, line)| if number < from { "\n" } else { line }).collect();
@@ -64,14 +68,14 @@ impl Text {
     }
 }
 
-/// Remembers what was read.
+/// Reads files, and caches their text.
 #[derive(Debug)]
 pub struct Files {
     root: Option<PathBuf>,
     texts: BTreeMap<String, String>,
-    /// There are no files but those of `texts`.
+    /// Whether only the files in `texts` exist, so that the real file system is never used.
     is_simulated: bool,
-    /// The paths that were asked for.
+    /// The paths that `read` or `read_public` was called with.
     read: Vec<PathBuf>,
 }
 
@@ -109,7 +113,7 @@ impl Files {
         directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect()
     }
 
-    /// Reads a regular file, which must hold no private key.
+    /// Reads a regular file. Fails if the file is unreadable or contains a private key.
     pub fn read(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let text = self.read_public(path)?;
         if text.text.ends_with(KEY_BEGINS) {
@@ -145,15 +149,17 @@ impl Files {
         Ok(text)
     }
 
-    /// The directory that stands for the root of the host that `owner` configures, if one is known.
+    /// The local directory that stands for `/` on the host that the file `owner` configures, if it
+    /// is known.
     pub fn root_of(&self, owner: &Path) -> Option<PathBuf> {
         let above =
             |ancestor: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(ancestor.join(dir)));
         self.root.clone().or_else(|| owner.ancestors().find(above).map(Path::to_owned))
     }
 
-    /// Finds the file that `owner` names by its path on a host. It is sought below the root, and
-    /// then by ever shorter ends of its path beside `owner`, or one directory above that.
+    /// Finds the local copy of a file that `owner` refers to by its path on the host. It looks
+    /// below the host's root first. It then tries ever shorter suffixes of the path in the
+    /// directory of `owner` and in its parent.
     pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
         let parts =
             Path::new(named).components().filter(|part| matches!(part, Component::Normal(_)));
@@ -165,7 +171,8 @@ impl Files {
             .and(directory.parent())
             .map_or(directory.join(".."), Path::to_owned);
         let beside = (0..parts.len()).flat_map(|skipped| {
-            // A bare name in the directory above is too weak a hint.
+            // In the parent directory, a match of the file name alone is too likely to be a
+            // coincidence.
             let has_directory = skipped + 1 < parts.len();
             [Some(directory.join(end(skipped))), has_directory.then(|| above.join(end(skipped)))]
         });
@@ -174,7 +181,8 @@ impl Files {
     }
 }
 
-/// Reads one byte at a time, so that no byte of a key is ever fetched.
+/// Reads a file up to the header line of its first private key. It reads one byte at a time, so
+/// that no byte of the key enters this process.
 fn before_private_key(mut file: File) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut next = [0];

@@ -1,7 +1,7 @@
 //! Writes the files that an operator's script finds on a member's host.
 //!
-//! They are written from the settings that were read, and not copied. So they hold no comment or
-//! secret, fit the sandbox, and exist for derived members too.
+//! The files are generated from the settings that were read, not copied from the user's files. They
+//! therefore contain no comments or secrets, match the sandbox, and also exist for derived members.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use crate::container::Volume;
 use crate::{Launcher, LauncherKind, Member, Setting, Source};
 
 const MANIFESTS: &str = "/etc/kubernetes/manifests";
-/// Scripts move the manifests of these too.
+/// The other static pods of a control plane. Restore scripts move their manifests too, so stubs
+/// must exist.
 const CONTROL_PLANE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 fn assigned(setting: &Setting) -> String {
@@ -23,7 +24,8 @@ fn assigned(setting: &Setting) -> String {
 }
 
 impl Member {
-    /// The statements that put its files on its host, and have its supervisor start it from them.
+    /// The scenario statements that put the member's files on `host`, and make its supervisor start
+    /// it from them.
     pub fn installation(&self, host: &str) -> Vec<String> {
         let (own, others) = match self.launcher.kind {
             LauncherKind::StaticPod => {
@@ -54,7 +56,7 @@ impl Member {
         self.given.iter().filter(move |setting| setting.source == source)
     }
 
-    /// The unit, and then its environment files.
+    /// Generates the unit, followed by its environment files, as (path, text).
     fn unit_files(&self) -> Vec<(String, String)> {
         let mut unit = "[Service]\n".to_owned();
         let mut files = Vec::new();
@@ -78,7 +80,8 @@ impl Member {
         files
     }
 
-    /// In the layout that kubeadm writes, on which scripts' uses of `sed` rely.
+    /// Generates a static pod manifest. It has kubeadm's layout, because operators' scripts edit it
+    /// with `sed`.
     fn manifest(&self) -> String {
         let mut text =
             "apiVersion: v1\nkind: Pod\nmetadata:\n  name: etcd\n  namespace: kube-system\n\

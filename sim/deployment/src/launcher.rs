@@ -1,4 +1,4 @@
-//! What starts a member, restarts it and probes it.
+//! Describes a member's launcher: the program that starts, restarts and probes it.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::{Edit, Place, Setting};
 /// The kinds of launcher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LauncherKind {
-    /// The files do not say.
+    /// The files do not name a launcher.
     #[default]
     Unknown,
-    /// A unit.
+    /// A systemd unit.
     Systemd,
     /// The kubelet, from a manifest on its host.
     StaticPod,
@@ -27,49 +27,51 @@ pub enum LauncherKind {
 /// How a member is launched.
 #[derive(Clone, Debug, Default)]
 pub struct Launcher {
-    /// By what.
+    /// The program that launches the member.
     pub kind: LauncherKind,
-    /// When it is restarted: `on-failure` or `always`; `None` for never.
+    /// The restart policy: `on-failure`, `always`, or `None` for no restarts.
     pub restart: Option<&'static str>,
-    /// How long after its end, if the launcher is systemd.
+    /// The delay between an exit and the restart, if a systemd unit sets one.
     pub restart_delay: Option<Duration>,
-    /// How long its unit sleeps before each start.
+    /// How long the unit sleeps before each start.
     pub start_delay: Duration,
     /// The edit that turns restarts on.
     pub restarting: Option<Edit>,
-    /// Its liveness and startup probes.
+    /// The liveness and startup probes of the member's container.
     pub probes: Vec<Probe>,
-    /// The `ExecStart` of its unit.
+    /// The place of the unit's `ExecStart`.
     pub exec_start: Option<Place>,
     /// How long systemd lets a start take, if the unit says so.
     pub start_timeout: Option<Duration>,
     pub(crate) stop_timeout: Option<Duration>,
-    /// Its unit does not have `Type=notify`.
+    /// Whether the unit lacks `Type=notify`, so that systemd does not wait for etcd to become
+    /// ready.
     pub is_simple: bool,
-    /// Its environment files, each with its path here and on its host.
+    /// The unit's environment files, as (local path, path on the host).
     pub(crate) environment_files: Vec<(String, String)>,
-    /// The variables for etcdctl in those, without credentials.
+    /// The `ETCDCTL_` variables in the environment, except for credentials.
     pub(crate) tool_variables: Vec<Setting>,
 }
 
 /// A probe of the kubelet, as an HTTP request.
 #[derive(Clone, Debug)]
 pub struct Probe {
-    /// Where it begins.
+    /// The place in the manifest at which the probe is defined.
     pub place: Place,
-    /// What it requests.
+    /// The HTTP path that the probe requests.
     pub path: String,
-    /// It is `etcdctl endpoint health`, which checks what `/health` does.
+    /// Whether the probe runs `etcdctl endpoint health`, which is simulated as a request for
+    /// `/health`.
     pub is_command: bool,
-    /// It ends at its first success.
+    /// Whether this is a startup probe, which stops after its first success.
     pub is_startup: bool,
-    /// The time between its requests.
+    /// The time between two requests.
     pub period: Duration,
     /// How many failures in a row restart the member.
     pub failures: u32,
-    /// That number is written, and not the default.
+    /// Whether the manifest sets `failureThreshold` explicitly.
     pub has_threshold: bool,
-    /// The time from a start to its first request.
+    /// The time from the member's start to the first request.
     pub delay: Duration,
     pub(crate) timeout: Duration,
     pub(crate) is_on_metrics_port: bool,
@@ -81,7 +83,7 @@ impl Probe {
         self.period.max(self.timeout) * self.failures + self.period.min(self.timeout)
     }
 
-    /// Whether it fails without a quorum.
+    /// Whether the probe fails while the cluster has no quorum.
     pub fn needs_quorum(&self) -> bool {
         ["/health", "/readyz"].iter().any(|path| self.path.starts_with(path))
             && !self.path.contains("serializable=true")
@@ -101,7 +103,7 @@ impl Probe {
 }
 
 impl Launcher {
-    /// What it is, in a few words.
+    /// Names the launcher, to complete the phrase "started by".
     pub fn words(&self) -> &'static str {
         match self.kind {
             LauncherKind::Unknown => "something that the files do not name",
@@ -113,14 +115,14 @@ impl Launcher {
         }
     }
 
-    /// How long it may wait before it restarts a member that has just failed twice.
+    /// How long the launcher may wait before it restarts a member that has just failed twice.
     pub fn next_restart(&self) -> Duration {
         let is_kubelet = matches!(self.kind, LauncherKind::StaticPod | LauncherKind::Pod);
         self.restart_delay.unwrap_or(Duration::from_secs(if is_kubelet { 10 } else { 0 }))
     }
 
-    /// The statements that supervise a host's member, and start it from these files if there are
-    /// any.
+    /// The scenario statements that supervise the member on `host`. If `files` is not empty, the
+    /// supervisor starts the member from those files.
     pub fn statements(&self, host: &str, files: &[String]) -> Vec<String> {
         let by = match self.kind {
             LauncherKind::StaticPod | LauncherKind::Pod => "kubelet",

@@ -1,9 +1,11 @@
-//! Reads how an operator runs etcd, and writes it as the statements of a scenario.
+//! Reads the files with which an operator runs etcd, and translates them into statements of a
+//! scenario.
 //!
 //! `formats` reads units, manifests, command lines, logs and etcd's own YAML into [`Member`]s.
-//! `pattern` derives the members that have no file, `problems` finds what no run would show,
-//! `adapt` changes what the sandbox cannot run, and `statements` prints the result. Every change
-//! and every [`Guess`] is listed. `patch` makes [`Edit`]s in the texts of the files.
+//! `pattern` derives the members that have no file. `problems` finds the mistakes that a run would
+//! not reveal. `adapt` changes the settings that the sandbox cannot run, and `statements` prints
+//! the result. Every such change and every [`Guess`] is reported to the user. `patch` applies
+//! [`Edit`]s to copies of the files.
 //!
 //! This crate only reads files. It executes no command, resolves no name, and opens no private key.
 
@@ -68,26 +70,27 @@ impl fmt::Display for Place {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{place}: {reason}")]
 pub struct Unreadable {
-    /// Where.
+    /// The file and line that cannot be read.
     pub place: Place,
-    /// Why.
+    /// What is wrong there.
     pub reason: String,
 }
 
 impl Place {
+    /// Fails with an error at this place.
     fn refuse<T>(&self, reason: impl Into<String>) -> Result<T, Unreadable> {
         Err(Unreadable { place: self.clone(), reason: reason.into() })
     }
 }
 
-/// What to read.
+/// The inputs of [`Deployment::read`].
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The files that describe members. Without any, members have etcd's defaults.
     pub files: Vec<PathBuf>,
     /// The directory that stands for `/` when a file names another one.
     pub root: Option<PathBuf>,
-    /// The size of the cluster, if that is more than the files name.
+    /// The size of the cluster, if it has more members than the files name.
     pub members: Option<usize>,
     /// The Unix time in seconds, from which the lifetimes of certificates are counted.
     pub now_s: i64,
@@ -96,20 +99,20 @@ pub struct Request {
 /// A cluster as its operator has configured it.
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
-    /// Its members as the sandbox runs them, in the order in which they join.
+    /// The members as the sandbox runs them, in the order in which they join.
     pub members: Vec<Member>,
-    /// The same as the files describe them.
+    /// The members as the files describe them, before they were adapted to the sandbox.
     pub understood: Vec<Member>,
-    /// What the files do not tell.
+    /// The assumptions that were needed because the files lack information.
     pub guesses: Vec<Guess>,
     /// The edits of [`Deployment::patched`] that could not be made in the files.
     pub by_hand: Vec<Edit>,
-    /// The release in the tag of its container image, if it has one: `3.6.5`.
+    /// The release in the tag of the container image, such as `3.6.5`, if all members agree on it.
     pub release: Option<String>,
 
-    /// How it differs from those files, in sentences.
+    /// How the simulated cluster differs from the files, in sentences.
     pub changes: Vec<String>,
-    /// What is wrong with those files, as far as reading them tells.
+    /// The mistakes that were found by reading the files.
     pub problems: Vec<Problem>,
     authorities: Vec<Authority>,
     request: Request,
@@ -122,7 +125,8 @@ impl Deployment {
     ///
     /// # Errors
     ///
-    /// If a file is missing or malformed, or says something that only running it could tell.
+    /// Fails if a file is missing or malformed, or if a setting depends on a command that would
+    /// have to be run.
     pub fn read(request: &Request) -> Result<Deployment, Unreadable> {
         Deployment::default().read_with(request, BTreeMap::new())
     }
@@ -131,13 +135,13 @@ impl Deployment {
     ///
     /// # Errors
     ///
-    /// As [`Deployment::read`].
+    /// Fails for the same reasons as [`Deployment::read`].
     pub fn read_next(&self, files: &[PathBuf]) -> Result<Deployment, Unreadable> {
         self.read_with(&Request { files: files.to_vec(), ..self.request.clone() }, BTreeMap::new())
     }
 
-    /// Reads a later configuration of this cluster, in which `texts` stand for some files. It knows
-    /// this one's certificate authorities by the same names.
+    /// Reads a later configuration of this cluster. `texts` overrides the contents of some files.
+    /// Certificate authorities keep the names that they have in this deployment.
     fn read_with(
         &self,
         request: &Request,
@@ -184,9 +188,10 @@ impl Deployment {
         Duration::from_millis(longest.expect("there is a member").min(50_000))
     }
 
-    /// How long a member with little data may take until it serves.
+    /// How long a member with little data may need after its start until it serves clients.
     pub fn patience(&self) -> Duration {
-        // Members that start together wait for each other's hash until their request timeout.
+        // With the initial corruption check, members that start together wait for each other's hash
+        // until the request times out.
         let checks = self.members.iter().any(Member::checks_at_start);
         let waits = if checks { self.members.len() as u32 - 1 } else { 0 };
         self.election().max(Duration::from_secs(1)) * (10 + 2 * waits)
@@ -198,7 +203,7 @@ impl Deployment {
         self.texts.keys().cloned().collect()
     }
 
-    /// The same with a change to each member.
+    /// Returns a copy of the deployment in which `change` was applied to each member.
     #[must_use]
     pub fn with(&self, change: impl FnMut(&mut Member)) -> Deployment {
         let mut changed = self.clone();
@@ -231,7 +236,7 @@ pub fn initial_cluster(members: &[Member]) -> String {
 ///
 /// # Errors
 ///
-/// As [`Deployment::read`].
+/// Fails for the same reasons as [`Deployment::read`].
 pub fn read_launcher(
     path: &str,
     texts: &BTreeMap<String, String>,

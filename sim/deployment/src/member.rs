@@ -16,52 +16,54 @@ use crate::files::Text;
 use crate::stand_ins::{Certificate, Trusted};
 use crate::{Edit, Launcher, Origin, Place, Setting, Source, for_each_string, url};
 
-/// The settings that all members of a cluster share, whatever their names.
+/// The settings that are equal for all members. They stay unchanged when one member is derived from
+/// another.
 const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
 
-/// One member.
+/// The configuration of one etcd member.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// Where it is defined.
+    /// The place in the files at which the member is defined.
     pub place: Place,
     /// The flags and variables that a later one of the same name overrides.
     pub overridden: Vec<Setting>,
-    /// When it loses its data directory, if it does.
+    /// When the member loses its data, or `None` if the data is persistent.
     pub volatile: Option<Volatile>,
-    /// The flag of the directory that `volatile` is about.
+    /// The flag of the directory that `volatile` describes: `data-dir` or `wal-dir`.
     pub volatile_flag: &'static str,
-    /// What starts it.
+    /// The program that starts the member.
     pub launcher: Launcher,
-    /// It has no file of its own.
+    /// Whether the member has no file of its own, and was derived from another member's file.
     pub is_derived: bool,
-    /// Its file was written by a program, so that a patch to it would change nothing.
+    /// Whether a program generated the member's file, so that patching the file would have no
+    /// effect.
     pub is_generated: bool,
-    /// The flags whose values were not read.
+    /// The origin of each flag whose value was derived or assumed.
     pub(crate) origins: BTreeMap<&'static str, Origin>,
-    /// The values in which the pods of a StatefulSet differ, each with how the template refers to
-    /// it.
+    /// The values that differ between the pods of a StatefulSet, each with the expression by which
+    /// the template refers to it.
     pub(crate) references: Vec<(String, String)>,
-    /// Its flags and variables.
+    /// The member's flags and environment variables.
     pub(crate) given: Vec<Setting>,
-    /// Its configuration file as it was read, and its keys now.
+    /// The original text of etcd's configuration file, and its keys with any later changes.
     pub(crate) file: Option<(Text, Map<String, Value>)>,
     pub(crate) release: Option<String>,
     pub(crate) container: Option<Container>,
     pub(crate) access: Access,
-    /// The paths that its unit removes before each start.
+    /// The paths that the unit's hooks delete.
     pub(crate) removed: Vec<String>,
-    /// The paths without which its unit does not start it.
+    /// The paths that must exist for the unit to start the member.
     pub(crate) required: Vec<String>,
     pub(crate) hostname: Option<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
-    /// The DNS names of its host, if its file says which there are.
+    /// The DNS names of the member's host, or `None` if the files do not determine them.
     pub(crate) aliases: Option<Vec<String>>,
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) trusted: Vec<Trusted>,
 }
 
 impl Member {
-    /// All its flags, variables and keys.
+    /// All of the member's flags, variables and configuration file keys.
     pub fn written(&self) -> Vec<Setting> {
         let keys = self.file.iter().flat_map(|(text, keys)| {
             keys_of(&Value::Object(keys.clone())).into_iter().map(|(name, value)| {
@@ -73,7 +75,7 @@ impl Member {
         self.given.iter().cloned().chain(keys).collect()
     }
 
-    /// Where a flag is set, if it is.
+    /// The setting that gives a flag a non-empty value, if there is one.
     pub fn setting(&self, flag: &str) -> Option<Setting> {
         self.written()
             .into_iter()
@@ -95,20 +97,20 @@ impl Member {
         }
     }
 
-    /// Gives a flag a value that was not read.
+    /// Sets a flag to a derived or assumed value, and records that origin.
     pub(crate) fn infer(&mut self, flag: &'static str, value: &str, origin: Origin) {
         self.set(flag, value);
         self.origins.insert(flag, origin);
     }
 
-    /// The size in bytes of the volume with its data, if that is known.
+    /// The size in bytes of the volume that holds the data directory, if it is known.
     pub fn capacity(&self) -> Option<u64> {
         let data = self.get("data-dir")?;
         let claims = &self.container.as_ref()?.capacities;
         claims.iter().find(|(at, _)| data.starts_with(at)).map(|(_, bytes)| *bytes)
     }
 
-    /// Where the directory of a flag is on its host, as far as that is known.
+    /// The directory that a flag names, translated to its path on the host if a volume maps it.
     fn on_host(&self, flag: &str) -> Option<PathBuf> {
         let path = self.get(flag)?;
         Some(
@@ -119,7 +121,7 @@ impl Member {
         )
     }
 
-    /// Whether a restart with the settings of `next` finds the data that this member has.
+    /// Whether the member still finds its data after a restart with the settings of `next`.
     pub fn passes_data_to(&self, next: &Member) -> bool {
         let place = |member: &Member, flag| (member.get(flag), member.on_host(flag));
         self.volatile == next.volatile
@@ -129,18 +131,19 @@ impl Member {
                 .all(|flag| place(self, flag) == place(next, flag))
     }
 
-    /// The directory on its host that etcd creates in an empty data directory.
+    /// The host path of the subdirectory `member`, which etcd creates in an empty data directory.
     fn member_dir(&self) -> Option<PathBuf> {
         Some(self.on_host("data-dir")?.join("member"))
     }
 
-    /// Whether its unit refuses to start it with an empty data directory.
+    /// Whether the unit refuses to start the member with an empty data directory.
     pub fn is_guarded(&self) -> bool {
         self.member_dir()
             .is_some_and(|own| self.required.iter().any(|path| Path::new(path).starts_with(&own)))
     }
 
-    /// The edit that makes [`Member::is_guarded`] true, if a unit starts it.
+    /// The edit that makes [`Member::is_guarded`] true. Returns `None` unless a unit starts the
+    /// member and its data is persistent.
     pub fn guard(&self) -> Option<Edit> {
         let directory =
             self.member_dir().filter(|path| path.is_absolute() && self.volatile.is_none())?;
@@ -149,12 +152,13 @@ impl Member {
         Some(self.launcher.exec_start.as_ref()?.insert("ExecStart", &line))
     }
 
-    /// Whether it has no peer to ask for the cluster, and so exits if it has no data.
+    /// Whether the member cannot start without data, because it must join a cluster but lists no
+    /// peer.
     pub fn needs_data(&self) -> bool {
         self.joins() && self.listed().len() == 1
     }
 
-    /// Takes the peer URL from where it listens, unless that URL is written.
+    /// If no peer URL is advertised explicitly, derives one from `listen-peer-urls`.
     pub(crate) fn derive_peer_url(&mut self) {
         let flag = "initial-advertise-peer-urls";
         let listening = self
@@ -168,8 +172,9 @@ impl Member {
         }
     }
 
-    /// A member that listens on all addresses and is given no peer URL advertises the address of
-    /// its default route. That is taken to be where its `initial-cluster` has it.
+    /// A member that listens on all addresses and has no explicit peer URL advertises the address
+    /// of its default route. This assumes that the address is the one in the member's
+    /// `initial-cluster`.
     pub(crate) fn assume_default_route(&mut self) {
         let flag = "initial-advertise-peer-urls";
         let is_open =
@@ -192,7 +197,7 @@ impl Member {
         self.list("initial-advertise-peer-urls")
     }
 
-    /// The URL that it advertises to peers first.
+    /// The first URL that the member advertises to its peers.
     pub fn peer_url(&self) -> String {
         self.peer_urls().remove(0)
     }
@@ -201,26 +206,26 @@ impl Member {
         self.given.iter().map(|setting| (setting.name.clone(), setting.value.clone())).collect()
     }
 
-    /// The absolute path of its configuration file, if it has one.
+    /// The absolute path of etcd's configuration file, if the member uses one.
     pub fn file_path(&self) -> Option<String> {
         let given = self.flags_and_variables();
         detsim_settings::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
     }
 
-    /// Its configuration file as YAML, without comments.
+    /// Renders etcd's configuration file as YAML, without comments.
     pub(crate) fn file_text(&self) -> String {
         self.file.iter().map(|(_, keys)| yaml(keys, "")).collect()
     }
 
-    /// The value that etcd takes for a flag, from whichever source. Of the defaults, only those of
-    /// the name, the data directory and the URLs are known.
+    /// The effective value of a flag, from the command line, the environment or the configuration
+    /// file. Defaults are known only for the name, the data directory and the URLs.
     pub fn get(&self, flag: &str) -> Option<String> {
         let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
         let settings = detsim_settings::effective(&self.flags_and_variables(), &files, true)?;
         value_of(&settings, flag).filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
-    /// The same, split at its commas.
+    /// The effective value of a flag, split at commas.
     pub fn list(&self, flag: &str) -> Vec<String> {
         self.get(flag)
             .iter()
@@ -235,35 +240,36 @@ impl Member {
             .is_some_and(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
     }
 
-    /// Its name in the cluster.
+    /// The member's name in the cluster.
     pub fn name(&self) -> String {
         self.get("name").unwrap_or_default()
     }
 
-    /// Whether it joins a running cluster if it has no data.
+    /// Whether the member joins an existing cluster when it starts without data.
     pub fn joins(&self) -> bool {
         self.get("initial-cluster-state").as_deref() == Some("existing")
     }
 
-    /// Whether it compares the hash of its data with its peers when it starts.
+    /// Whether the member compares its data's hash with its peers when it starts (the initial
+    /// corruption check).
     pub fn checks_at_start(&self) -> bool {
         let is_gate = |gate: &String| gate.eq_ignore_ascii_case("InitialCorruptCheck=true");
         self.is_on("experimental-initial-corrupt-check")
             || self.list("feature-gates").iter().any(is_gate)
     }
 
-    /// Whether it is meant only for clients on its own host.
+    /// Whether the member serves only clients on its own host.
     pub fn is_local(&self) -> bool {
         let urls = [self.list("listen-client-urls"), self.list("advertise-client-urls")].concat();
         urls.iter().all(|address| address.starts_with("unix") || url::has_loopback_host(address))
     }
 
-    /// Whether it uses TLS on its port for `client` or `peer`.
+    /// Whether the member uses TLS on a port. `side` is `client` or `peer`.
     pub fn has_tls(&self, side: &str) -> bool {
         self.list(&format!("listen-{side}-urls")).iter().any(|url| url.starts_with("https:"))
     }
 
-    /// The names and peer URLs in its `initial-cluster`, with the first URL of each name.
+    /// The entries of the member's `initial-cluster`, as (name, first peer URL).
     pub fn listed(&self) -> Vec<(String, String)> {
         let mut listed: Vec<(String, String)> = Vec::new();
         for (name, url) in
@@ -276,7 +282,8 @@ impl Member {
         listed
     }
 
-    /// The hosts in the URLs that it listens on and advertises, those for peers first.
+    /// The distinct hosts in the URLs that the member listens on or advertises, with the peer URLs
+    /// first.
     pub(crate) fn hosts(&self) -> Vec<String> {
         let flags = ["initial-advertise-peer", "listen-peer", "advertise-client", "listen-client"];
         let flags = flags.into_iter().chain(["listen-client-http", "listen-metrics"]);
@@ -288,7 +295,7 @@ impl Member {
         hosts
     }
 
-    /// Gives a flag a value, in the source from which etcd takes it.
+    /// Sets a flag in the source from which etcd would read it.
     pub fn set(&mut self, flag: &str, value: &str) {
         if let Some((_, keys)) = &mut self.file {
             keys.insert(flag.to_owned(), typed(flag, value));
@@ -309,7 +316,8 @@ impl Member {
         }
     }
 
-    /// Replaces names and addresses in its settings. The shared ones stay unless `is_global`.
+    /// Replaces host names and addresses, given as (old, new), in the member's settings and
+    /// certificates. The `SHARED` settings are changed only if `is_global`.
     pub(crate) fn replace(&mut self, pairs: &[(String, String)], is_global: bool) {
         let is_changed = |name: &str| is_global || !SHARED.contains(&&*flags::setting(name));
         let mut replace = |text: &mut String| *text = url::replace(text, pairs);
@@ -329,7 +337,8 @@ impl Member {
     }
 }
 
-/// A flag's value with the type that its key has. etcd converts no value in a file.
+/// Converts a flag's value to the type of its key in the configuration file. etcd rejects a value
+/// of another type there.
 pub(crate) fn typed(flag: &str, value: &str) -> Value {
     let keys = file_keys(CompatVersion::V3_6);
     let parsed = match keys.iter().find(|key| key.path == flag).map(|key| key.shape) {
@@ -350,7 +359,7 @@ fn yaml(keys: &Map<String, Value>, indent: &str) -> String {
         {
             format!("{indent}{key}: '{text}'\n")
         }
-        // YAML includes JSON.
+        // JSON is valid YAML.
         other => format!("{indent}{key}: {other}\n"),
     };
     keys.iter().map(line).collect()

@@ -9,8 +9,9 @@ use crate::{
     Deployment, Guess, LauncherKind, Member, Origin, Topic, Unreadable, initial_cluster, url,
 };
 
-/// Adds the members that `initial-cluster` lists, and then more, until there are `size`. If a lone
-/// file lists no peer, the cluster keeps the members that it had `before`.
+/// Adds the members that `initial-cluster` lists but that have no file, and then further members
+/// until there are `size`. If a single file lists no peer, the cluster keeps the members that it
+/// had `before`.
 pub fn complete(
     deployment: &mut Deployment,
     size: Option<usize>,
@@ -29,7 +30,7 @@ pub fn complete(
         true => Vec::new(),
         false => pattern.listed(),
     };
-    // The replicas of a StatefulSet are all there.
+    // A StatefulSet has no members besides its replicas, so derive none for it.
     for (name, peer_url) in listed.iter().filter(|_| pattern.references.is_empty()) {
         let is_listed_member =
             |member: &Member| member.name() == *name || member.peer_urls().contains(peer_url);
@@ -67,7 +68,7 @@ pub fn complete(
         };
         derive(deployment, &pattern, &name, &own.replacen(url::host(&own), &host, 1))?;
     }
-    // A cluster grows by one member at a time, and the files of the earlier ones stay as they are.
+    // Further members join one at a time, so each lists only itself and the earlier ones.
     for index in (named..size).filter(|_| !pattern.needs_data()) {
         let listed = initial_cluster(&deployment.members[..=index]);
         deployment.members[index].infer("initial-cluster", &listed, Origin::Derived);
@@ -79,7 +80,7 @@ pub fn complete(
     Ok(())
 }
 
-/// The guess that other members may exist, or may have other files.
+/// Returns a guess if the cluster may have more members, or members with different files.
 fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
     let first = &members[0];
     let has_joined = first.launcher.kind == LauncherKind::StaticPod
@@ -102,8 +103,8 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
         .then(|| guess(what, "Pass a file for each member, or their number as --members."))
 }
 
-/// Makes one cluster of members whose files each list only themselves. A member that has data
-/// ignores `initial-cluster`, so the files of a running cluster may lack it.
+/// Combines members whose files each list only themselves into one cluster. A member that has data
+/// ignores `initial-cluster`, so the files of a running cluster may omit the other members.
 fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, guesses, .. } = deployment;
     let is_alone =
@@ -135,7 +136,8 @@ fn join(deployment: &mut Deployment) -> Result<(), Unreadable> {
     Ok(())
 }
 
-/// Gives the name of a member to each host whose file does not say what it is called.
+/// Replaces the placeholder `THIS_HOST` in each member's settings with a name from its
+/// `initial-cluster`.
 fn name_hosts(deployment: &mut Deployment) {
     for member in &mut deployment.members {
         if member.written().iter().any(|setting| setting.value.contains(THIS_HOST)) {
@@ -153,6 +155,7 @@ fn name_hosts(deployment: &mut Deployment) {
     }
 }
 
+/// Fails if two files describe the same member.
 fn refuse_duplicates(members: &[Member]) -> Result<(), Unreadable> {
     let is_same = |one: &Member, other: &Member| {
         one.name() == other.name()
@@ -191,6 +194,8 @@ fn unused(deployment: &Deployment, host: &str) -> Option<String> {
     after.map(|address| address.to_string()).find(is_free)
 }
 
+/// Adds a member with this name and peer URL, as a copy of `pattern` with the name and addresses
+/// replaced.
 fn derive(
     deployment: &mut Deployment,
     pattern: &Member,
@@ -220,8 +225,8 @@ fn derive(
     if is_beside && let Some(container) = &mut member.container {
         container.published.clear();
     }
-    // A certificate that names other members too is one file for all, and must name this one
-    // itself.
+    // A certificate that also names other members is shared by all of them, so the derived member
+    // gets it unchanged.
     let others: Vec<String> = pattern
         .listed()
         .into_iter()
@@ -249,7 +254,8 @@ fn derive(
     Ok(())
 }
 
-/// The ports of a member on the pattern's own host. Only that for peers is known.
+/// Maps the ports of `pattern` to those of another member on the same host. Only the peer port is
+/// known, so the other ports are invented.
 fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<String, String> {
     let mut ports = BTreeMap::new();
     for flag in [

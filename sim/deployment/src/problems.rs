@@ -1,5 +1,6 @@
-//! Finds the mistakes in a configuration that a run would not show, or would not explain. The
-//! sandbox has no containers, uses stand-in certificates, and replaces some settings.
+//! Finds the mistakes in a configuration that a run would not reveal or would not explain. A run
+//! can miss them because the sandbox has no containers, uses stand-in certificates, and replaces
+//! some settings.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -10,11 +11,11 @@ use crate::container::{Network, bytes};
 use crate::formats::is_referenced;
 use crate::{Deployment, Edit, Member, Problem, Remedy, Source, Topic, initial_cluster, url};
 
-/// The settings that `adapt` replaces before etcd can refuse them.
+/// The settings that `adapt` replaces, so that etcd never sees an invalid value of them in a run.
 const REPLACED: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotation-config-json"];
 
-/// All problems of a deployment that is not yet adapted to the sandbox. Those at one place with the
-/// same remedy become one.
+/// Finds all problems of a deployment that has not been adapted to the sandbox yet. Problems with
+/// the same place and remedy are merged.
 pub fn find(deployment: &Deployment) -> Vec<Problem> {
     let members = &deployment.members;
     let mut all = [deployment.problems.clone(), deployment.certificate_problems()].concat();
@@ -28,7 +29,7 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
         all.extend(malformed(member));
         all.extend(named_listeners(member));
         all.extend(container_problems(member));
-        // etcd refuses to listen elsewhere without being told what to advertise.
+        // etcd refuses to start if `listen-client-urls` is set and `advertise-client-urls` is not.
         let has_advertised_urls =
             member.setting("advertise-client-urls").is_some() || member.file.is_some();
         let topic = if has_advertised_urls { Topic::Clients } else { Topic::FirstStart };
@@ -47,6 +48,7 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
     all
 }
 
+/// Reports each setting that is given both as a flag and as a variable, which etcd refuses.
 fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Problem> {
     let of = |source| member.given.iter().filter(move |setting| setting.source == source);
     let variables =
@@ -56,7 +58,8 @@ fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Pro
     });
     pairs
         .map(|(variable, flag)| {
-            // The flag may take its value from the variable.
+            // If the flag takes its value from the variable, remove the flag instead of the
+            // variable.
             let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
             let removed = if is_used && variable.value == flag.value { flag } else { variable };
             let remedy = Remedy::new(
@@ -71,7 +74,7 @@ fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Pro
         .collect()
 }
 
-/// The values that were meant otherwise than etcd reads them.
+/// Reports the values that etcd would read differently than their author intended.
 fn malformed(member: &Member) -> Vec<Problem> {
     let mut all = Vec::new();
     for setting in member.written().into_iter().filter(|setting| is_flag(&setting.flag())) {
@@ -115,7 +118,8 @@ fn short_election_timeout(member: &Member) -> Option<Problem> {
     (election / 5 < heartbeat).then(|| member.place_of("election-timeout").warn(what, remedy))
 }
 
-/// What is wrong with a member's `initial-cluster`.
+/// Reports a member whose `initial-cluster` does not match its own name and peer URL, or lists no
+/// peer.
 fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem> {
     const FLAG: &str = "initial-cluster";
     let listed = member.listed();
@@ -167,7 +171,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     })
 }
 
-/// etcd binds only to addresses.
+/// Reports listen URLs that have a host name, because etcd binds only to IP addresses.
 fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
         let is_named = |address: &String| {
@@ -189,7 +193,8 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
     ["listen-peer-urls", "listen-client-urls"].into_iter().filter_map(problem).collect()
 }
 
-/// Whether a member listens, by this flag, where another host dials a URL.
+/// Whether one of the listen URLs in `flag` accepts connections from another host that dials
+/// `dialed`.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let mut published = member.container.iter().flat_map(|container| &container.published);
     let inner = published.find(|(outer, _)| outer == url::port(dialed));
@@ -199,7 +204,7 @@ fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     member.list(flag).iter().any(|own| url::is_alike(own, &dialed) && !url::has_loopback_host(own))
 }
 
-/// The URL on which to listen for one that is advertised.
+/// The listen URL that would serve an advertised URL.
 fn listener(member: &Member, advertised: &str) -> String {
     let is_on_host =
         member.container.as_ref().is_none_or(|container| container.network == Network::Host);
@@ -231,7 +236,8 @@ fn invalid_log_settings(member: &Member) -> Option<Problem> {
     ))
 }
 
-/// Clients that sync their endpoints dial each URL that a member advertises.
+/// Reports an advertised client URL that other hosts cannot reach. Clients that sync their
+/// endpoints dial every advertised URL.
 fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem> {
     let flag = "advertise-client-urls";
     let listen = "listen-client-urls";
@@ -285,7 +291,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     ))
 }
 
-/// The problem of a member that cannot write its data or its WAL.
+/// Reports a member that cannot write to its data directory or its WAL directory.
 fn unwritable(member: &Member) -> Option<Problem> {
     let paths = ["data-dir", "wal-dir"].into_iter().filter_map(|flag| member.get(flag));
     paths.filter(|path| !path.is_empty()).find_map(|path| {
@@ -305,7 +311,7 @@ fn unwritable(member: &Member) -> Option<Problem> {
     })
 }
 
-/// What the member's container keeps from it.
+/// Reports the addresses that a pod cannot listen on, and the certificates that no volume provides.
 fn container_problems(member: &Member) -> Vec<Problem> {
     let Some(container) = &member.container else { return Vec::new() };
     let mut all = Vec::new();
@@ -342,7 +348,7 @@ fn container_problems(member: &Member) -> Vec<Problem> {
     all
 }
 
-/// What keeps two members from forming a cluster.
+/// Reports the first conflict that keeps two members from forming one cluster.
 fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
     let token = "initial-cluster-token";

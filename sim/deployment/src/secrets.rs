@@ -1,14 +1,14 @@
-//! Keeps credentials out of scenarios and pages. Files hold settings for other programs too, and
-//! many of those begin with `ETCD_`.
+//! Keeps credentials out of scenarios and reports. The user's files also hold settings for other
+//! programs, and many of those begin with `ETCD_`.
 
 use detsim_language::flags::is_flag;
 use serde_json::{Map, Value};
 
-/// What stands for a value that is withheld.
+/// The replacement for a value that is withheld.
 pub const REPLACED: &str = "replaced";
 
-/// Whether the value of a flag, or of what looks like one, must be withheld. Of a setting that etcd
-/// does not know, only a path, a Boolean, a number and a duration are kept.
+/// Whether the value of a setting must be withheld. If etcd does not know the setting, only paths,
+/// Booleans, numbers and durations are considered safe.
 pub fn is_secret(flag: &str, value: &str) -> bool {
     let has = |words: &[&str]| words.iter().any(|word| flag.contains(word));
     let is_plain = value.starts_with('/')

@@ -1,4 +1,5 @@
-//! A flag, a variable or a key, and how it is known.
+//! One setting of a member (a flag, a variable, or a key of the configuration file), and the origin
+//! of its value.
 
 use detsim_settings::flag_of_key;
 
@@ -16,7 +17,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The name that a flag has in it.
+    /// The name under which this source sets a flag, such as `ETCD_DATA_DIR` for `data-dir`.
     pub fn name_of(self, flag: &str) -> String {
         match self {
             Source::Variable => format!("ETCD_{}", flag.to_uppercase().replace('-', "_")),
@@ -28,26 +29,27 @@ impl Source {
 /// How the value of a setting is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It is written here.
+    /// The value was read at this place.
     Read(Place),
-    /// It follows from other settings, or from another member's file.
+    /// The value follows from other settings, or from another member's file.
     Derived,
-    /// It is a guess.
+    /// The value is a guess.
     Assumed,
-    /// No file sets it, so it is etcd's default.
+    /// No file sets the value, so etcd's default applies.
     Default,
 }
 
 /// A setting as the operator wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Setting {
-    /// Where it was written.
+    /// The file and line of the setting.
     pub place: Place,
-    /// How.
+    /// Whether the setting is a flag, a variable or a key.
     pub source: Source,
-    /// Its name, without dashes: `data-dir`, `ETCD_DATA_DIR`, `peer-transport-security.key-file`.
+    /// The name without dashes, such as `data-dir`, `ETCD_DATA_DIR` or
+    /// `peer-transport-security.key-file`.
     pub name: String,
-    /// Its value.
+    /// The value, without quotes.
     pub value: String,
 }
 
@@ -60,7 +62,7 @@ impl Setting {
         Setting { place, source: Source::Variable, name: name.to_owned(), value: value.to_owned() }
     }
 
-    /// The flag that it stands for, if etcd knows it.
+    /// The name of the corresponding flag. It need not be a flag that etcd knows.
     pub fn flag(&self) -> String {
         match self.source {
             Source::Flag => self.name.clone(),
@@ -71,7 +73,7 @@ impl Setting {
         }
     }
 
-    /// Its name as the operator wrote it.
+    /// The setting's name as the operator wrote it, with dashes if it is a flag.
     pub fn spelled(&self) -> String {
         format!("{}{}", if self.source == Source::Flag { "--" } else { "" }, self.name)
     }

@@ -1,4 +1,5 @@
-//! What a scenario must know of a member's certificate files, to issue stand-ins for them.
+//! The properties of a member's certificate files, from which a scenario issues stand-in
+//! certificates.
 
 #[derive(Clone, Debug, Default)]
 pub struct Certificate {
@@ -7,16 +8,19 @@ pub struct Certificate {
     pub common_name: String,
     pub names: Vec<String>,
     pub usages: Vec<&'static str>,
-    /// The file that it was read from, and the seconds until it expires; `None` if it is assumed.
+    /// The file that the certificate was read from, and the seconds until it expires. This is
+    /// `None` if the certificate is assumed.
     pub read: Option<(String, i64)>,
-    /// The index of its authority.
+    /// The index of the issuer among the deployment's authorities.
     pub issuer: usize,
-    /// What is wrong with its file that a stand-in lacks, as the rest of a sentence about it.
+    /// A flaw of the real file that the stand-in does not reproduce, as the predicate of a
+    /// sentence.
     pub flaw: Option<&'static str>,
     pub has_rsa_key: bool,
 }
 
-/// A file of trusted authorities, with their indices.
+/// A file of trusted certificate authorities, with their indices among the deployment's
+/// authorities.
 #[derive(Clone, Debug, Default)]
 pub struct Trusted {
     pub path: String,
@@ -24,6 +28,7 @@ pub struct Trusted {
 }
 
 impl Certificate {
+    /// Whether the certificate is valid for a host, by an exact name or by a wildcard.
     pub fn covers(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         self.names

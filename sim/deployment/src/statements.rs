@@ -16,10 +16,11 @@ const WIDTH: usize = 100;
 const STATE: &str = "initial-cluster-state";
 const LISTED: &str = "initial-cluster";
 
-/// The setting `expires=` for so many seconds, rounded down to days, or else to hours.
+/// Formats the argument `expires=` of a certificate that was read. The remaining time is rounded
+/// down to whole days, or to whole hours if it is less than a day.
 fn expires(read: Option<&(String, i64)>) -> String {
     let Some((_, left)) = read else { return String::new() };
-    // A duration holds 584 years, and some certificates are valid for longer.
+    // A duration in nanoseconds holds only 584 years, and some certificates are valid for longer.
     let left = (*left).clamp(0, 200 * 365 * 86_400) as u64;
     let unit = [86_400, 3_600].into_iter().find(|unit| left >= *unit).unwrap_or(1);
     format!(" expires={}", show_duration(Duration::from_secs(left / unit * unit)))
@@ -37,7 +38,7 @@ fn flag_lines(host: &str, flags: impl IntoIterator<Item = (String, String)>) -> 
 }
 
 impl Member {
-    /// The statements that change its settings to those of `to`.
+    /// The statements that change the settings on `host` from this member's to those of `to`.
     pub fn change_to(&self, host: &str, to: &Member) -> Vec<String> {
         let mut before = self.flags_and_variables();
         let after = to.flags_and_variables();
@@ -57,8 +58,9 @@ impl Member {
         lines
     }
 
-    /// The statements that begin with `start` and run it once with other values of some flags, and
-    /// those that must follow when it is ready.
+    /// Starts the member once with other values for some flags. `start` is the statement that
+    /// starts it. Returns the statements to run first, and those that restore the settings once the
+    /// member is ready.
     pub fn start_with(&self, host: &str, start: &str, flags: &[(&str, &str)]) -> [Vec<String>; 2] {
         if self.file.is_none() {
             let flags = flags.iter().map(|(name, value)| Flag::new(name, value).to_string());
@@ -74,7 +76,8 @@ impl Member {
 }
 
 impl Deployment {
-    /// What a scenario calls the members: their own names, if the language allows those.
+    /// The members' names in a scenario. These are their own names if the language allows all of
+    /// them, and otherwise `n1`, `n2` and so on.
     pub fn names(&self) -> Vec<String> {
         let plain = |member: &Member| {
             member.name().replace(|character: char| !character.is_ascii_alphanumeric(), "-")
@@ -95,7 +98,8 @@ impl Deployment {
         self.names().into_iter().zip(&self.members)
     }
 
-    /// How many members create the cluster. The others are added one by one, as kubeadm does it.
+    /// The number of members that bootstrap the cluster. The others are added one by one, as
+    /// kubeadm does.
     fn founders(&self) -> usize {
         let founders: Vec<&Member> = self.members.iter().filter(|member| !member.joins()).collect();
         let grows = !founders.is_empty()
@@ -120,8 +124,8 @@ impl Deployment {
         lines
     }
 
-    /// The statements that declare its certificate authorities. They begin with those of the
-    /// deployment that it replaces.
+    /// The statements that declare the certificate authorities. If this deployment replaces
+    /// another, the other's authorities come first.
     pub fn authorities(&self) -> Vec<String> {
         let all = self.authorities.iter();
         all.map(|authority| {
@@ -185,8 +189,8 @@ impl Deployment {
         names.collect::<Vec<&str>>().join(",")
     }
 
-    /// Clients trust the issuers of the members' certificates. They present one for the user
-    /// `root`.
+    /// The statements that configure the clients' TLS. Clients trust the issuers of the members'
+    /// certificates, and present a certificate for the user `root` if the members require one.
     pub fn clients(&self) -> Vec<String> {
         let secured: Vec<&Member> =
             self.members.iter().filter(|member| member.has_tls("client")).collect();
@@ -225,7 +229,7 @@ impl Deployment {
         member
     }
 
-    /// Whether `first_start` must change a setting for a while, because the files are those of a
+    /// Whether `first_start` must change a setting temporarily, because the files describe a
     /// cluster that already exists.
     pub fn is_bootstrapped_otherwise(&self) -> bool {
         self.members
@@ -234,8 +238,8 @@ impl Deployment {
             .any(|(index, member)| !member.change_to("", &self.at_first(index)).is_empty())
     }
 
-    /// The statements that create the cluster, and leave each member configured as its file says.
-    /// A member has the time `within` to become ready.
+    /// The statements that create the cluster, and then leave each member configured as in its
+    /// file. Each member must become ready within the time `within`.
     pub fn first_start(&self, within: Duration) -> Vec<String> {
         let within = show_duration(within);
         let founders = self.founders();

@@ -18,7 +18,7 @@ pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// Whether a host names one machine to others.
+/// Whether other machines can dial a host, which excludes loopback and wildcard addresses.
 pub fn is_routable(host: &str) -> bool {
     !host.is_empty()
         && !is_loopback(host)
@@ -35,7 +35,8 @@ pub fn has_routable_host(url: &str) -> bool {
     is_routable(host(url))
 }
 
-/// Replaces each `old` that is not part of a longer word or number. All are replaced at once.
+/// Replaces whole words in a text, given as (old, new). All pairs are applied in one pass, and the
+/// longest match wins.
 pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
     let is_word = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
     let mut replaced = String::new();
@@ -61,7 +62,7 @@ pub fn is_alike(one: &str, other: &str) -> bool {
     port(one) == port(other) && one.split(':').next() == other.split(':').next()
 }
 
-/// A URL with another host.
+/// Replaces the host of a URL.
 pub fn with_host(url: &str, host: &str) -> String {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     format!("{}://{host}:{}", url.split(':').next().unwrap_or_default(), port(url))

@@ -1,5 +1,6 @@
-//! The schedule of an open loop. It ignores answers, so a server that stalls cannot slow its own
-//! load down and hide the stall (Gil Tene, "How NOT to Measure Latency": coordinated omission).
+//! Schedules the requests of an open loop. The schedule does not depend on responses, so a server
+//! that stalls cannot slow down its own load and hide the stall (Gil Tene, "How NOT to Measure
+//! Latency": coordinated omission).
 
 use detsim_record::Time;
 
@@ -8,20 +9,21 @@ use detsim_record::Time;
 pub struct Arrivals {
     /// Requests per second before and after the ramp; at least 1.
     rates: (u64, u64),
-    /// When the ramp begins and ends. Until that is known, the first rate holds.
+    /// The start and end of the ramp. Until they are set, the first rate applies.
     ramp: Option<(Time, Time)>,
-    /// Where the interval of the next request begins.
+    /// The start of the interval in which the next request is due.
     at: Time,
 }
 
 impl Arrivals {
-    /// Requests from `from` on, at the first of two rates per second. 0 counts as 1.
+    /// Schedules requests from the time `from` on, at the first of two rates per second. A rate of
+    /// 0 counts as 1.
     pub fn new((first, last): (u64, u64), from: Time) -> Arrivals {
         Arrivals { rates: (first.max(1), last.max(1)), ramp: None, at: from }
     }
 
-    /// Moves linearly to the second rate during this time, unless the rates are equal or it has had
-    /// a ramp already. Returns whether it will.
+    /// Makes the rate change linearly to the second rate between `from` and `to`. Returns false,
+    /// and does nothing, if the rates are equal, the period is empty, or a ramp was already set.
     pub fn ramp(&mut self, from: Time, to: Time) -> bool {
         let is_new = self.rates.0 != self.rates.1 && self.ramp.is_none() && from < to;
         if is_new {
@@ -38,8 +40,9 @@ impl Arrivals {
         ((u128::from(first) * (all - done) + u128::from(last) * done) / all) as u64
     }
 
-    /// When the next request is due. Time is divided into one interval for each request, so the
-    /// rate is exact. `below` chooses a place in an interval of so many nanoseconds.
+    /// Returns the time at which the next request is due. Each request gets its own interval of
+    /// time, so the rate is exact. `below` gets the interval's length in nanoseconds, and chooses
+    /// the offset within it.
     pub fn next(&mut self, below: impl FnOnce(u64) -> u64) -> Time {
         let begins = self.at.0;
         let interval = (1_000_000_000 / self.rate()).max(1);

@@ -11,7 +11,7 @@ use crate::saturation::Saturation;
 use crate::statistics::{self, Difference, Estimate};
 use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
 
-/// What a figure counts.
+/// The unit of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// Nanoseconds; infinite for a request that was not served. Less is better.
@@ -22,24 +22,25 @@ pub enum Unit {
     Share,
 }
 
-/// A figure that each run gives once.
+/// A measurement that has one value per run, such as the p99 latency of writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figure {
-    /// Its name in JSON and CSV.
+    /// The figure's name in JSON and CSV.
     pub key: &'static str,
-    /// Its name in tables.
+    /// The figure's name in tables.
     pub name: &'static str,
-    /// Its unit.
+    /// The figure's unit.
     pub unit: Unit,
 }
 
 /// The key of the saturation point.
 pub const SATURATION: &str = "saturation_per_s";
 
-/// The keys of the bytes and of the syncs that the busiest disk gets in a second.
+/// The keys of the bytes per second and the syncs per second of the busiest disk.
 pub const WRITTEN: [&str; 2] = ["disk.bytes_per_s", "disk.syncs_per_s"];
 
-/// The figures that get intervals, and that are compared. Each further one makes all tests weaker.
+/// The figures that get confidence intervals and are compared. Keep this list short: the correction
+/// for multiple tests makes each added figure weaken the others.
 pub const COMPARED: [Figure; 10] = {
     const fn figure(key: &'static str, name: &'static str, unit: Unit) -> Figure {
         Figure { key, name, unit }
@@ -61,40 +62,42 @@ pub const COMPARED: [Figure; 10] = {
 /// A fault, for a plot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// When it was injected or ended, in nanoseconds since the run began.
+    /// The time at which the fault began or ended, in nanoseconds since the run began.
     pub at: u64,
-    /// What was done.
+    /// The description of the nemesis event.
     pub what: String,
 }
 
-/// What one seed gave.
+/// The measurements of one seed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Run {
     /// The seed.
     pub seed: u64,
-    /// By names such as `put.p99_ns`. `None` stands for a request that was not served, or an outage
-    /// that never ended. A saturation point is `None` above the ramp, and 0 below it.
+    /// The figures, by keys such as `put.p99_ns`. `None` means that a request was not served, or
+    /// that an outage never ended. The saturation point is `None` if it is above the ramp, and 0 if
+    /// it is below.
     pub figures: BTreeMap<String, Option<f64>>,
-    /// The zone in which its leader was placed, if it was.
+    /// The zone in which the leader was placed, if the benchmark chose one.
     pub leader_zone: Option<String>,
-    /// What constant loads have shown after its ramp.
+    /// The saturation point, as confirmed by constant loads after the ramp.
     #[serde(skip)]
     pub saturation: Option<Saturation>,
-    /// How busy the simulated hardware was; with a saturation point, at that rate.
+    /// How busy the simulated hardware was. If there is a saturation point, this was measured at
+    /// that rate.
     #[serde(skip)]
     pub utilizations: Option<Vec<Utilization>>,
     /// The results of the scenario's performance expectations.
     #[serde(rename = "budgets")]
     pub performance: Vec<PerformanceResult>,
-    /// The error that its clients got most often, unless errors were rare.
+    /// The error that clients got most often, or `None` if errors were rare.
     pub usual_error: Option<String>,
-    /// The alerts that it would have raised; `None` if no metrics could be scraped.
+    /// The alerts that the run would have raised, or `None` if no metrics could be scraped.
     #[serde(skip_deserializing)]
     pub alerts: Option<Vec<Fired>>,
-    /// Whether Prometheus' `promtool` has evaluated them, and not detsim.
+    /// Whether Prometheus' `promtool` evaluated the alerts. Otherwise detsim evaluated them itself.
     #[serde(skip_deserializing)]
     pub is_by_promtool: bool,
-    /// Its longest outage, if that was at least [`Outage::NOTABLE`].
+    /// The run's longest outage, if it lasted at least [`Outage::NOTABLE`].
     #[serde(skip)]
     pub outage: Option<Outage>,
     /// Whether an outage went on until the run ended.
@@ -108,7 +111,7 @@ pub struct Run {
     /// See [`Measurement::ramp`].
     #[serde(skip)]
     pub ramp: Vec<Interval>,
-    /// Its faults.
+    /// The run's faults, for the plot of latency over time.
     #[serde(skip)]
     pub marks: Vec<Mark>,
 }
@@ -175,7 +178,7 @@ impl Run {
         }
     }
 
-    /// Adds its saturation point.
+    /// Records the run's saturation point.
     pub fn saturates(&mut self, found: Saturation) {
         let figure = match found {
             Saturation::Below(_) => Some(0.0),
@@ -186,7 +189,7 @@ impl Run {
         self.saturation = Some(found);
     }
 
-    /// Whether it had an outage that was over before any alert would have fired.
+    /// Whether the run had an outage during which no alert would have fired.
     pub fn has_silent_outage(&self) -> bool {
         let Some((outage, alerts)) = self.outage.zip(self.alerts.as_ref()) else { return false };
         !alerts
@@ -195,28 +198,30 @@ impl Run {
     }
 }
 
-/// One scenario with one server and one setting.
+/// The subject of a benchmark: one scenario with one server and one setting, and all of its runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Subject {
     /// The scenario's name.
     pub scenario: String,
     /// What was added to the scenario; empty if nothing was.
     pub variant: String,
-    /// Whose figures these are: `etcd 3.7.5`.
+    /// The server that was measured, such as `etcd 3.7.5`.
     pub server: String,
     /// The world's name.
     pub world: String,
-    /// Whether its load is a closed loop, which offers no rate.
+    /// Whether the load is a closed loop, in which clients wait for responses and no rate is
+    /// offered.
     #[serde(skip)]
     pub is_closed_loop: bool,
-    /// In the order of their seeds.
+    /// The runs, sorted by seed.
     pub runs: Vec<Run>,
     /// The requests of all runs together, by the name of their kind.
     #[serde(skip)]
     pub requests: Vec<(&'static str, Requests)>,
-    /// What a reader must know about these figures, in sentences.
+    /// Caveats about these figures, in sentences.
     pub notes: Vec<String>,
-    /// Why the first run that has failed says little about performance, or what it could not find.
+    /// Why the figures are unreliable or incomplete, such as the explanation of the first failed
+    /// run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The HTML report of one of the runs, relative to the output directory.
@@ -225,7 +230,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Its scenario and its variant.
+    /// Names the scenario and its variant.
     pub fn name(&self) -> String {
         match &*self.variant {
             "" => self.scenario.clone(),
@@ -233,17 +238,17 @@ impl Subject {
         }
     }
 
-    /// Its server and its world: `etcd 3.7.5 in the sandbox world`.
+    /// Names the server and the world, as in `etcd 3.7.5 in the sandbox world`.
     pub fn source(&self) -> String {
         format!("{} in the {} world", self.server, self.world)
     }
 
-    /// Its name and its source.
+    /// Names the scenario, its variant, the server and the world.
     pub fn title(&self) -> String {
         format!("{}: {}", self.name(), self.source())
     }
 
-    /// Adds a note, unless it has that one.
+    /// Adds a note, unless the same note is already there.
     pub fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
             self.notes.push(note);
@@ -274,7 +279,7 @@ impl Subject {
         self.runs.insert(self.runs.partition_point(|earlier| earlier.seed < run.seed), run);
     }
 
-    /// Its runs by the zone of their leader, which is empty if that was not placed.
+    /// Groups the runs by the zone of their leader. The zone is empty if the leader was not placed.
     pub fn by_zone(&self) -> BTreeMap<&str, Subject> {
         let mut zones = BTreeMap::<&str, Subject>::new();
         for run in &self.runs {
@@ -287,7 +292,7 @@ impl Subject {
         zones
     }
 
-    /// A figure of each run that has it.
+    /// The value of a figure in each run that has it. A value of `None` becomes infinity.
     pub fn samples(&self, key: &str) -> Vec<f64> {
         let samples = self.runs.iter().filter_map(|run| run.figures.get(key));
         samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
@@ -317,9 +322,9 @@ impl Subject {
 pub struct Change {
     /// The figure.
     pub figure: Figure,
-    /// Its medians for A and for B.
+    /// The figure's medians for A and for B.
     pub estimates: [Estimate; 2],
-    /// Whether chance explains it.
+    /// Whether the difference is statistically significant, and its direction.
     pub difference: Difference,
 }
 
@@ -330,7 +335,8 @@ impl Change {
         if a == b { 1.0 } else { b / a }
     }
 
-    /// Whether B is shown to be worse, or to be better; `None` if neither is shown.
+    /// Returns `Some(true)` if B is significantly worse, `Some(false)` if it is significantly
+    /// better, and otherwise `None`.
     pub fn is_worse(&self) -> Option<bool> {
         match self.difference {
             Difference::Lower => Some(self.figure.unit == Unit::Rate),
@@ -339,7 +345,8 @@ impl Change {
         }
     }
 
-    /// Whether the best end of B's interval is worse than the worst of A's by more than this share.
+    /// Whether even the best end of B's interval is worse than the worst end of A's by more than
+    /// the fraction `tolerance`.
     pub fn is_worse_throughout(&self, tolerance: f64) -> bool {
         let [a, b] = self.estimates.map(|estimate| estimate.interval);
         match self.figure.unit {
@@ -348,14 +355,15 @@ impl Change {
         }
     }
 
-    /// Whether B is shown to be worse, and its median by more than this share of A's.
+    /// Whether B is significantly worse, and its median differs from A's by more than the fraction
+    /// `tolerance`.
     pub fn is_regression(&self, tolerance: f64) -> bool {
         self.is_worse() == Some(true) && (self.ratio() - 1.0).abs() > tolerance
     }
 }
 
-/// Compares the figures that both subjects have, with their seeds as samples. Figures that are zero
-/// throughout, such as errors usually are, do not count against the others.
+/// Compares the figures that both subjects have, with one sample per seed. Figures that are always
+/// zero, as errors usually are, are skipped so that they do not weaken the other tests.
 pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     let samples =
         COMPARED.iter().map(|figure| (*figure, a.samples(figure.key), b.samples(figure.key)));
@@ -374,8 +382,9 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     samples.iter().zip(differences).map(change).collect()
 }
 
-/// The samples of a figure, each divided by the median of both subjects for its leader's zone. The
-/// zones would otherwise hide a difference (Hodges and Lehmann, 1962: aligned ranks).
+/// Returns the samples of a figure for A and B, each divided by the median of both subjects in its
+/// leader's zone. The variation between zones would otherwise hide a difference between A and B
+/// (Hodges and Lehmann, 1962: aligned ranks).
 fn aligned([a, b]: &[BTreeMap<&str, Subject>; 2], key: &str) -> [Vec<f64>; 2] {
     if !a.keys().eq(b.keys()) {
         return [a, b].map(|zones| zones.values().flat_map(|zone| zone.samples(key)).collect());

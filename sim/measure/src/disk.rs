@@ -1,4 +1,4 @@
-//! Reads what a real disk can do, from fio's JSON or from a scrape of etcd's metrics.
+//! Reads the performance of a real disk from fio's JSON output or from a scrape of etcd's metrics.
 
 use serde_json::Value;
 
@@ -9,14 +9,14 @@ pub const FIO_OPTIONS: &str = "--output-format=json --unlink=1 --runtime=20 --st
   --name=large --rw=write --fdatasync=1 --bs=4m --size=512m \\
   --name=iops --rw=randwrite --direct=1 --ioengine=libaio --iodepth=32 --size=128m --overwrite=1";
 
-/// The histogram of etcd that times single syncs. That of its database's commits times two, and
-/// the writes between them.
+/// The etcd histogram that times single syncs. The histogram of backend commits is unsuitable,
+/// because a commit includes two syncs and the writes between them.
 const HISTOGRAM: &str = "etcd_disk_wal_fsync_duration_seconds";
 
-/// Of fewer syncs, the 99th percentile would be the maximum.
+/// With fewer syncs than this, the 99th percentile would be the maximum.
 const SYNCS_MIN: u64 = 100;
 
-/// All of a distribution, in millionths.
+/// A share of 100%, in millionths.
 const ALL: f64 = 1e6;
 
 /// The measurements of a disk.
@@ -24,20 +24,20 @@ const ALL: f64 = 1e6;
 pub struct Syncs {
     /// How many small syncs were timed.
     pub count: u64,
-    /// Shares in millionths, each with the nanoseconds within which that share has ended, to three
-    /// digits. The shares ascend strictly.
+    /// The distribution of sync times, as (cumulative share in millionths, nanoseconds). Times have
+    /// three significant digits, and the shares increase strictly.
     pub percentiles: Vec<(u32, u64)>,
-    /// The bytes that large syncs have transferred in a second, if fio has run that job.
+    /// The bandwidth of large syncs in bytes per second, if fio ran that job.
     pub bandwidth: Option<u64>,
-    /// The write requests that it has served in a second, if fio has run that job.
+    /// The write requests per second, if fio ran that job.
     pub iops: Option<u64>,
 }
 
-/// Reads the output of `fio --fdatasync=1 --output-format=json`, or a page of etcd's `/metrics`.
+/// Reads the output of `fio --fdatasync=1 --output-format=json`, or a scrape of etcd's `/metrics`.
 ///
 /// # Errors
 ///
-/// If it is neither, or has too few syncs. The text says what to do instead.
+/// Fails if the text has neither format, or has too few syncs.
 pub fn read(text: &str) -> Result<Syncs, String> {
     // fio prints its notes and warnings before the JSON.
     let json = text.starts_with('{').then_some(0).or_else(|| text.find("\n{").map(|at| at + 1));
@@ -72,8 +72,9 @@ fn three_digits(number: f64) -> u64 {
     number as u64 / unit * unit
 }
 
-/// The bytes per second that explain why the syncs of one job took longer than those of another, in
-/// whole megabytes. `None` if they did not, as on a file system in memory.
+/// Estimates the bandwidth from how much longer the large syncs took than the small ones. The
+/// result is in bytes per second, rounded down to whole MiB. It is `None` if large syncs were no
+/// slower, as on a file system in memory.
 fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
     let mean_ns = |job: &Value| job["sync"]["lat_ns"]["mean"].as_f64();
     let transfer_ns = Some(mean_ns(large)? - mean_ns(small)?).filter(|nanos| *nanos > 0.0)?;
@@ -81,7 +82,7 @@ fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
     Some(((bytes * 1e9 / transfer_ns) as u64 >> 20).max(1) << 20)
 }
 
-/// The number of syncs, and shares from 0 to 1 with nanoseconds.
+/// The number of syncs, and their distribution as (cumulative share from 0 to 1, nanoseconds).
 type Points = (u64, Vec<(f64, f64)>);
 
 fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
@@ -97,7 +98,7 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
 }
 
 fn of_fio(jobs: &[Value]) -> Result<Points, String> {
-    // `sync.total_ios` is 0 under `--fdatasync`.
+    // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`.
     let count = |job: &&Value| job["sync"]["lat_ns"]["N"].as_u64().unwrap_or(0);
     let small = jobs.iter().filter(|job| count(job) > 0 && job["jobname"] != "large");
     let [job] = Vec::from_iter(small)[..] else {
@@ -145,7 +146,8 @@ fn of_metrics(metrics: &str) -> Result<Points, String> {
             "the file has {HISTOGRAM} more than once: pass a single scrape of one member"
         ));
     }
-    // Syncs are taken to be spread evenly within a bucket. The last bucket has no upper bound.
+    // Assume that syncs are spread evenly within a bucket. The last bucket has no upper bound, so
+    // use twice its lower bound.
     let mut points = Vec::new();
     let mut lower = 0.0;
     let mut below = 0.0;
@@ -159,7 +161,8 @@ fn of_metrics(metrics: &str) -> Result<Points, String> {
         }
         (lower, below) = (upper, count);
     }
-    // Most syncs of a good disk are in one bucket. Only the sum of all says where in it they are.
+    // Most syncs of a fast disk fall into the first bucket. Use the histogram's sum to estimate
+    // where in that bucket they lie.
     if let [(first, lower), (share, upper), ..] = &mut points[..] {
         let mean = ((seconds * 1e9 - above_first) / (*share * all))
             .clamp(lower.max(*upper / 50.0), *upper);
@@ -173,7 +176,7 @@ fn of_metrics(metrics: &str) -> Result<Points, String> {
 mod tests {
     use super::*;
 
-    /// These were written by the tools: see the README beside them.
+    /// Real output of fio and etcd. The README next to the files says how they were produced.
     const FIO: &str = include_str!("../../../tests/fixtures/disks/fio.json");
     const ETCD: &str = include_str!("../../../tests/fixtures/disks/etcd.metrics");
 

@@ -2,13 +2,13 @@
 
 use hdrhistogram::Histogram;
 
-/// The latency of a request that was not served, in place of nanoseconds.
+/// The value that stands for the latency of a request that was not served.
 pub const NEVER: u64 = u64::MAX;
 
-/// The percentile of the maximum. Percentiles are given in hundredths of a percent.
+/// The 100th percentile. Percentiles are given in hundredths of a percent.
 pub const WHOLE: u32 = 10_000;
 
-/// Nanoseconds, to three significant digits.
+/// A histogram of latencies in nanoseconds, with three significant digits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Latencies {
     served: Histogram<u32>,
@@ -41,24 +41,24 @@ impl Latencies {
         }
     }
 
-    /// Adds all of another distribution.
+    /// Adds all samples of another distribution.
     pub fn add(&mut self, other: &Latencies) {
         self.served.add(&other.served).expect("the histogram grows as needed");
         self.unserved += other.unserved;
     }
 
-    /// How many there are.
+    /// The number of samples, including requests that were not served.
     pub fn len(&self) -> u64 {
         self.served.len() + self.unserved
     }
 
-    /// Whether there are none.
+    /// Whether there are no samples.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The latency at a percentile, by nearest rank; `None` if there are none. It is rounded up by
-    /// at most a thousandth.
+    /// The latency at a percentile (in hundredths of a percent), by nearest rank. It is rounded up
+    /// by at most 0.1%. Returns `None` if there are no samples.
     pub fn at(&self, percentile: u32) -> Option<u64> {
         let rank = (self.len() * u64::from(percentile)).div_ceil(WHOLE.into()).max(1);
         let quantile = || (rank as f64 - 0.5) / self.served.len() as f64;
@@ -79,7 +79,7 @@ impl Latencies {
         self.at(WHOLE / 100 * 99)
     }
 
-    /// The mean of the requests that were served, as etcd's `benchmark` has it.
+    /// The mean latency. Like etcd's `benchmark` tool, it ignores requests that were not served.
     pub fn mean(&self) -> Option<u64> {
         (!self.served.is_empty()).then(|| self.served.mean() as u64)
     }

@@ -1,10 +1,11 @@
 //! What `detsim bench`, `detsim bench process` and performance expectations have in common.
 //!
-//! [`Arrivals`] says when the requests of an open loop are due. [`Latencies`] and [`Requests`] hold
-//! what they took. [`statistics`] tells differences from noise, and [`benchmark`] applies that to
-//! the runs of several servers or settings. [`alerts`] evaluates etcd's standard alerts, and
-//! [`disk`] reads the measurements of real disks. [`saturation`] finds the rate that is too much,
-//! and [`resources`] says where the time went. Nothing here runs or renders anything.
+//! [`Arrivals`] schedules the requests of an open loop, and [`Latencies`] and [`Requests`] hold
+//! their results. [`statistics`] distinguishes real differences from noise, and [`benchmark`]
+//! applies that to the runs of several servers or settings. [`alerts`] evaluates etcd's standard
+//! alerts, and [`disk`] reads measurements of real disks. [`saturation`] finds the rate that
+//! overloads a cluster, and [`resources`] finds the bottleneck. This crate neither runs a cluster
+//! nor renders reports.
 
 pub mod alerts;
 mod arrivals;

@@ -1,4 +1,4 @@
-//! What the clients of one run saw.
+//! The latencies, rates and outages that the clients of one run observed.
 
 use std::time::Duration;
 
@@ -7,20 +7,22 @@ use detsim_record::OutageSummary;
 use crate::latencies::{Latencies, WHOLE};
 use crate::resources::Utilization;
 
-/// Load falls short if less than this percentage of it is served, as in `etcdctl check perf`.
+/// A cluster has not kept up if it serves less than this percentage of the load, as in `etcdctl
+/// check perf`.
 pub const SERVED_PERCENT_MIN: u64 = 90;
-/// So many requests may be in flight at the end of even the shortest period.
+/// This many requests may still be in flight at the end of a period without counting as a
+/// shortfall.
 const IN_FLIGHT: u64 = 5;
 
 /// The requests of one kind that were due in a period.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Requests {
-    /// Each counts from when its request was due. One that is in flight, or was not sent yet, has
-    /// the time that it has waited.
+    /// The latencies, measured from the time at which each request was due. A request that is still
+    /// in flight or unsent counts with the time that it has waited so far.
     pub latencies: Latencies,
-    /// How many have ended.
+    /// The number of requests that have completed.
     pub ended: u64,
-    /// How many of these have not succeeded.
+    /// The number of completed requests that did not succeed.
     pub failed: u64,
     /// How many requests were served within the period, whenever they were due.
     pub served: u64,
@@ -29,7 +31,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Adds those of another run.
+    /// Adds the requests of another run.
     pub fn add(&mut self, other: &Requests) {
         self.latencies.add(&other.latencies);
         self.ended += other.ended;
@@ -38,12 +40,12 @@ impl Requests {
         self.lasts += other.lasts;
     }
 
-    /// How many were due.
+    /// The number of requests that were due.
     pub fn count(&self) -> u64 {
         self.latencies.len()
     }
 
-    /// The share that has not succeeded, in hundredths of a percent.
+    /// The share of completed requests that did not succeed, in hundredths of a percent.
     pub fn errors(&self) -> Option<u32> {
         Some((self.failed * u64::from(WHOLE)).checked_div(self.ended)? as u32)
     }
@@ -52,12 +54,12 @@ impl Requests {
         (!self.lasts.is_zero()).then(|| count as f64 / self.lasts.as_secs_f64())
     }
 
-    /// The requests that were due in a second.
+    /// The offered rate: requests that were due, per second.
     pub fn offered(&self) -> Option<f64> {
         self.per_second(self.count())
     }
 
-    /// The requests that were served in a second.
+    /// The achieved rate: requests that were served, per second.
     pub fn achieved(&self) -> Option<f64> {
         self.per_second(self.served)
     }
@@ -69,19 +71,19 @@ impl Requests {
     }
 }
 
-/// A short part of a run, with all kinds of requests together.
+/// The measurements of a short interval of a run, over all kinds of request.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Interval {
-    /// Its middle, in nanoseconds since the run began.
+    /// The middle of the interval, in nanoseconds since the run began.
     pub at: u64,
-    /// Requests per second that were due in it.
+    /// The requests that were due, per second.
     pub offered: f64,
-    /// Requests per second that were served in it.
+    /// The requests that were served, per second.
     pub achieved: f64,
-    /// The median latency of those that were due, or of their writes if that is higher, in
-    /// nanoseconds.
+    /// The median latency of the requests that were due, in nanoseconds. If the median of the
+    /// writes alone is higher, that is used.
     pub p50: u64,
-    /// Their 99th percentile.
+    /// The 99th percentile of the latency, in nanoseconds.
     pub p99: u64,
 }
 
@@ -101,7 +103,7 @@ impl Interval {
 /// One run's figures.
 #[derive(Clone, Debug, Default)]
 pub struct Measurement {
-    /// By the name of their kind, such as `put`, `write` or `all`.
+    /// The requests by kind, such as `put`, `write` or `all`.
     pub requests: Vec<(&'static str, Requests)>,
     /// The outages of the cluster.
     pub outage: Option<OutageSummary>,
@@ -109,11 +111,12 @@ pub struct Measurement {
     pub outages: Vec<(&'static str, OutageSummary)>,
     /// When the measured period began, in nanoseconds since the run began.
     pub begins: u64,
-    /// When it ended.
+    /// When the measured period ended, in nanoseconds since the run began.
     pub ends: u64,
-    /// The measured period in equal parts.
+    /// The measured period, divided into equal intervals.
     pub timeline: Vec<Interval>,
-    /// The same for the time in which a rate ramps, if one does.
+    /// The period in which the rate rises, divided into equal intervals. It is empty for a constant
+    /// load.
     pub ramp: Vec<Interval>,
     /// How busy the hardware was, if it is simulated.
     pub utilizations: Option<Vec<Utilization>>,
@@ -121,8 +124,8 @@ pub struct Measurement {
     pub parts: Option<[u64; 4]>,
     /// See [`crate::resources::written`].
     pub written: Option<[f64; 2]>,
-    /// Whether the period had a fault, an operator's request or a failed request. Otherwise a wait
-    /// is latency, and no outage.
+    /// Whether the period had a fault, an operator's request or a failed request. If not, a long
+    /// wait counts as latency and not as an outage.
     pub is_disturbed: bool,
 }
 

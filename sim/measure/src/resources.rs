@@ -8,15 +8,16 @@ use detsim_record::{HostUsage, MemberIndex, MemberName, Usage, words};
 /// For what share of a period one resource was busy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Utilization {
-    /// Its kind: `CPU`.
+    /// The kind of resource, such as `CPU`.
     pub resource: &'static str,
-    /// Its host or link: `of n1`, or `from n1 to n2`.
+    /// The resource's host or link, as a phrase: `of n1`, or `from n1 to n2`.
     pub place: String,
-    /// From 0 to 1.
+    /// The fraction of the period, from 0 to 1.
     pub share: f64,
 }
 
-/// The busiest resource of each kind between two readings, the busiest first.
+/// Finds the busiest resource of each kind between two readings of the counters. The result is
+/// sorted with the busiest first.
 pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<Utilization> {
     let name = |host: usize| members.get(host).map_or("the clients", |name| &name.0);
     let period_ns = last.at.since(first.at).as_nanos().max(1) as f64;
@@ -47,18 +48,20 @@ pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<U
     all
 }
 
-/// `the CPU of n1 (97% busy) and the disk IOPS of n2 (20% busy)`.
+/// Lists resources, as in `the CPU of n1 (97% busy) and the disk IOPS of n2 (20% busy)`.
 pub fn listed(all: &[Utilization]) -> String {
     words::and(Vec::from_iter(all.iter().map(|Utilization { resource, place, share }| {
         format!("the {resource} {place} ({:.0}% busy)", 100.0 * share)
     })))
 }
 
-/// The bytes and the syncs that the busiest disk wrote in a second. `None` if none were counted.
+/// The bytes per second and syncs per second of the busiest disk. Returns `None` if no bytes were
+/// written.
 pub fn written([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
     let period_ns = last.at.since(first.at).as_nanos() as u64;
     let disks = first.hosts.iter().zip(&last.hosts).map(|(before, after)| {
-        // A disk that is behind needs longer than the period for what it got.
+        // An overloaded disk needs longer than the period to write what it received, so divide by
+        // that time.
         let took_ns = period_ns.max(after.bandwidth_ns.saturating_sub(before.bandwidth_ns));
         let counts = [(before.bytes, after.bytes), (before.syncs, after.syncs)];
         counts.map(|(before, after)| 1e9 * after.saturating_sub(before) as f64 / took_ns as f64)
@@ -69,16 +72,16 @@ pub fn written([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
 /// The names of the parts of a write's latency.
 pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 
-/// Splits the median latency of writes into [`PARTS`], in nanoseconds that add up to it.
-/// `entry_members` has the member of each write near the median, and `served` counts all requests
-/// of the period.
+/// Splits the median latency of writes into [`PARTS`], in nanoseconds that add up to `median_ns`.
+/// `entry_members` has the member that received each write near the median, and `served` counts all
+/// requests of the period.
 ///
-/// The network's part is the round trips from the client to its member, from there to the leader,
-/// and from there to the last voter of the quickest quorum. The disk's part is one sync of that
-/// voter or the leader, whichever is slower, with the mean bytes of a sync. Computing is the CPU
-/// time that these two spent for each request. Waiting is the rest.
+/// The network's part is the sum of three round trips: client to member, member to leader, and
+/// leader to the last voter of the fastest quorum. The disk's part is one sync of average size, on
+/// that voter or the leader, whichever is slower. Computing is the CPU time that these two members
+/// spent per request. Waiting is the rest.
 ///
-/// `None` unless both readings have the same leader.
+/// Returns `None` unless both readings have the same leader.
 pub fn split(
     [first, last]: &[Usage; 2],
     median_ns: u64,

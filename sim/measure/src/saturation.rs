@@ -1,5 +1,5 @@
 //! Finds the saturation point: a rate at which the backlog of a constant load keeps growing, while
-//! a somewhat lower one holds. A ramp only suggests where to look.
+//! a slightly lower rate is sustained. A ramp only provides the starting point of the search.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -7,48 +7,51 @@ use std::time::Duration;
 use crate::statistics::Estimate;
 use crate::{Interval, NEVER};
 
-/// The rate that holds and the one that does not are at most this factor apart.
+/// The search ends when the sustained rate and the overloading rate differ by at most this factor.
 const PRECISION: f64 = 1.15;
-/// A load is divided into so many parts. In the first, any backlog grows from nothing.
+/// A trial is divided into this many parts. The first is ignored, because any backlog grows from
+/// zero in it.
 const PARTS: usize = 5;
 /// How often the backlog is counted in each part.
 const COUNTS: usize = 50;
 
-/// For how long a constant load must run, if a request takes this long on an idle cluster. In less
-/// time, the batches of a healthy cluster would look like growth.
+/// How long a trial must last, given the latency of a request on an idle cluster. In a shorter
+/// trial, the batching of a healthy cluster would look like a growing backlog.
 pub fn trial_time(latency: Duration) -> Duration {
     latency.saturating_mul(60).clamp(Duration::from_secs(3), Duration::from_secs(300))
 }
 
-/// What the backlog of a constant load did.
+/// How the backlog (the requests that are due but not yet served) of a constant load developed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Backlog {
-    /// It did not keep growing.
+    /// The backlog did not keep growing.
     Steady,
-    /// It grew, but it may yet level off, or be that of one stall.
+    /// The backlog grew, but it may still level off, or may stem from a single stall.
     Rising,
-    /// It grew from the beginning, to a fifth of all requests.
+    /// The backlog grew from the beginning, and reached a fifth of all requests.
     Runaway,
 }
 
-/// Whether the backlog of a constant load keeps growing. `trial` runs the load for a time.
+/// Decides whether the backlog of a constant load keeps growing. `trial` runs the load for the
+/// given time.
 ///
 /// # Errors
 ///
-/// Those of `trial`.
+/// Returns the error of a failed trial.
 pub fn keeps_growing<E>(
     time: Duration,
     mut trial: impl FnMut(Duration) -> Result<Backlog, E>,
 ) -> Result<bool, E> {
-    // Near its capacity, a server that batches takes long to settle.
+    // Near its capacity, a server that batches takes long to settle, so repeat an unclear trial for
+    // longer.
     Ok(match trial(time)? {
         Backlog::Rising => trial(4 * time)?,
         clear => clear,
     } != Backlog::Steady)
 }
 
-/// The backlog of a constant load during its period. `requests` has the times at which each was due
-/// and served, in nanoseconds. One that failed is never served.
+/// Classifies the backlog of a constant load during `period`. Each request is given as (time due,
+/// time served), in nanoseconds. A failed request is served at [`NEVER`].
 pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let backlog = counts(requests, &period);
     let parts = &backlog.as_chunks::<COUNTS>().0[1..];
@@ -56,7 +59,8 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
     let per_part = requests.len() as f64 / PARTS as f64;
     let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
-    // Overload from the beginning gives a factor of 1.8. A backlog that levels off gives less.
+    // Under constant overload, the backlog grows linearly, and this ratio is 1.8. It is lower if
+    // the backlog levels off.
     let goes_on = means[3] > 1.35 * means[1];
     // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
     let is_large = least_at_end > per_part;
@@ -84,8 +88,9 @@ fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS]
     backlog
 }
 
-/// Whether the backlog is mostly large in the second half, and was less early on. Where each commit
-/// of the database takes longer than the last, it swings ever wider, and is gone between two.
+/// Whether the median backlog of the second half is large, and more than twice that of an early
+/// part. This detects a server whose backend commits take longer and longer: its backlog swings
+/// ever higher, but drains between commits.
 fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
     let backlog = counts(&served, period);
@@ -95,7 +100,7 @@ fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     median(all / 2..all) > (2.0 * median(all / 8..all / 4)).max(requests.len() as f64 / 20.0 + 1.0)
 }
 
-/// The rate near which a ramp stopped keeping up, or else its highest.
+/// The highest offered rate of a ramp that the cluster kept up with, or 0 if there is none.
 pub fn guess(ramp: &[Interval]) -> u64 {
     const QUEUED_NS: u64 = 100_000_000;
     let least = ramp.iter().map(|step| step.p50).min().unwrap_or(0);
@@ -104,22 +109,23 @@ pub fn guess(ramp: &[Interval]) -> u64 {
     kept.map(|step| step.offered as u64).max().unwrap_or(0)
 }
 
-/// What constant loads have shown, in requests per second.
+/// The result of the search for the saturation point. Rates are in requests per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Saturation {
-    /// The backlog grows even at the lowest rate, which is this.
+    /// The backlog grows even at this rate, the lowest of the range.
     Below(u64),
-    /// The first rate holds, and at the second the backlog grows.
+    /// The first rate is sustained, and at the second rate the backlog grows.
     Between(u64, u64),
-    /// Even the highest rate holds, which is this.
+    /// Even this rate, the highest of the range, is sustained.
     Above(u64),
 }
 
-/// Tries constant loads among these rates, first near `guess`, and fails if a trial does.
+/// Searches `rates` for the saturation point, starting near `guess`. `grows` runs a constant load
+/// at a rate, and returns whether its backlog keeps growing.
 ///
 /// # Errors
 ///
-/// Those of `grows`.
+/// Returns the first error of `grows`.
 pub fn search<E>(
     rates: RangeInclusive<u64>,
     guess: u64,
@@ -144,7 +150,8 @@ pub fn search<E>(
             (None, _) if rate == least => return Ok(Saturation::Below(least)),
             (None, _) => down(rate, stride).max(least),
         };
-        // Just less than the square, so that bisection ends within the precision despite rounding.
+        // Grow the stride to slightly less than its square, so that bisection reaches `PRECISION`
+        // despite rounding.
         stride = 0.99 * stride.powi(2);
     }
 }

@@ -2,33 +2,36 @@
 
 use serde::Serialize;
 
-/// The chance, over all figures of one comparison, of showing a difference where there is none.
+/// The significance level: the probability that a comparison reports any difference where there is
+/// none.
 const ALPHA: f64 = 0.05;
 
-/// Up to so many samples on both sides together, a test is exact.
+/// The test is exact if both sides together have at most this many samples, and approximate
+/// otherwise.
 const EXACT_MAX: usize = 60;
 
-/// The median of some samples, with an interval.
+/// The median of some samples, with its confidence interval.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Estimate {
     /// The median; the lower of the two middle samples if their number is even.
     pub median: f64,
-    /// The interval's ends, which are samples.
+    /// The ends of the interval. Both are values of samples.
     pub interval: (f64, f64),
-    /// Whether the interval holds the true median with 95 % confidence. That takes six samples.
-    /// With fewer, it is their range.
+    /// Whether the interval contains the true median with 95% confidence, which requires six
+    /// samples. With fewer, the interval is the range of the samples.
     pub is_confident: bool,
 }
 
 impl Estimate {
-    /// From order statistics (Conover, Practical Nonparametric Statistics, section 3.2); `None`
-    /// without samples.
+    /// Computes the interval from order statistics (Conover, Practical Nonparametric Statistics,
+    /// section 3.2). Returns `None` if there are no samples.
     pub fn of(samples: &[f64]) -> Option<Estimate> {
         let mut sorted = samples.to_vec();
         sorted.sort_unstable_by(f64::total_cmp);
         let count = sorted.len();
         let last = sorted.len().checked_sub(1)?;
-        // The number of samples below the true median is binomial. Logarithms cannot underflow.
+        // The number of samples below the true median is binomial. Use logarithms to avoid
+        // underflow.
         let mut ln_chance = count as f64 * 0.5_f64.ln();
         let mut tail = 0.0;
         let mut outside = 0_usize;
@@ -46,9 +49,9 @@ impl Estimate {
 /// How the samples of B compare with those of A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// So few samples could show no difference, whatever they were.
+    /// There are so few samples that no values could have been significant.
     TooFewSamples,
-    /// Chance explains them. There may still be a small difference.
+    /// The difference is not significant. A small real difference is still possible.
     NotShown,
     /// B is lower.
     Lower,
@@ -56,8 +59,8 @@ pub enum Difference {
     Higher,
 }
 
-/// Compares several figures, each given as the samples of A and of B, by Mann and Whitney's test.
-/// Holm's correction keeps the chance of any false difference below 5 %.
+/// Compares several figures with the Mann-Whitney U test. Each figure is given as the samples of A
+/// and of B. Holm's correction keeps the probability of any false difference below 5%.
 pub fn compare(figures: &[(&[f64], &[f64])]) -> Vec<Difference> {
     let tests: Vec<(f64, bool)> = figures.iter().map(|(a, b)| rank_test(a, b)).collect();
     let undecided = |(a, b): &(&[f64], &[f64])| {
@@ -85,7 +88,7 @@ pub fn compare(figures: &[(&[f64], &[f64])]) -> Vec<Difference> {
 fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
     let mut all = [a, b].concat();
     all.sort_unstable_by(f64::total_cmp);
-    // Twice the rank, so that the mean rank of equal samples is a whole number.
+    // Use twice the rank, so that the mean rank of tied samples is a whole number.
     let rank = |sample: &f64| {
         all.partition_point(|x| x < sample) + all.partition_point(|x| x <= sample) + 1
     };
@@ -113,7 +116,8 @@ fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
     (p_value, sum > expected)
 }
 
-/// For each sum, in how many ways `count` of the numbers add up to it.
+/// Returns, at each index, the number of ways to choose `count` of the numbers that add up to that
+/// index.
 fn subset_sums(numbers: &[usize], count: usize) -> Vec<f64> {
     let total: usize = numbers.iter().sum();
     let mut ways = vec![vec![0.0; total + 1]; count + 1];
@@ -127,11 +131,12 @@ fn subset_sums(numbers: &[usize], count: usize) -> Vec<f64> {
     ways.swap_remove(count)
 }
 
-/// What a count of rare events shows about a limit on their rate, with 95 % confidence. `allowed`
-/// is how many the limit allows in the observed time. `Some(true)` if the rate is below the limit,
-/// `Some(false)` if it is above, and `None` if that takes more observation.
+/// Tests whether rare events occur at less than a limiting rate, with 95% confidence. `count`
+/// events were observed in a time in which the limit allows `allowed`. Returns `Some(true)` if the
+/// rate is below the limit, `Some(false)` if it is above, and `None` if a longer observation is
+/// needed.
 pub fn is_rarer(count: u64, allowed: f64) -> Option<bool> {
-    // The chances of exactly 0, 1, 2, … events, if they came at the limit (Poisson).
+    // The log probabilities of exactly 0, 1, 2, … events in a Poisson process at the limiting rate.
     let ln_chances = (1..).scan(-allowed, |ln_chance: &mut f64, next: u32| {
         Some(std::mem::replace(ln_chance, *ln_chance + (allowed / f64::from(next)).ln()))
     });

@@ -10,11 +10,13 @@ const CORE: [&str; 5] = ["etcdserver", "storage", "mvcc", "wal", "lease"];
 /// The line coverage of one binary. Files are named as `go tool cover` names them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodeCoverage {
-    /// By full name.
+    /// The coverage of each function, by its full name.
     pub functions: BTreeMap<String, FunctionCoverage>,
-    /// The lines of a patch that have code, and those to which their conditions lead, by file.
+    /// If a patch was given, its changed lines that have code, and the lines that their conditions
+    /// guard, by file.
     pub changed: Option<BTreeMap<String, BTreeSet<u32>>>,
-    /// The patch's other Go files and `go.mod` files, without tests.
+    /// The Go files and `go.mod` files of the patch in which no changed line has measured code.
+    /// Tests are excluded.
     pub unmatched: BTreeSet<String>,
     /// How many runs were measured.
     pub runs: u64,
@@ -23,9 +25,9 @@ pub struct CodeCoverage {
 /// The line coverage of a function, with the code that was inlined into it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionCoverage {
-    /// The import path of its package.
+    /// The import path of the function's package.
     pub package: String,
-    /// How many runs have entered it at least. Counting stops at five.
+    /// A lower bound on the number of runs that entered the function. Counting stops at five.
     pub runs: u64,
     /// Whether each line was executed, by file and number.
     pub lines: BTreeMap<String, BTreeMap<u32, bool>>,
@@ -34,9 +36,9 @@ pub struct FunctionCoverage {
 /// A number of lines, and how many of them were executed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Share {
-    /// Those that were executed.
+    /// The number of executed lines.
     pub executed: u64,
-    /// All.
+    /// The total number of lines.
     pub lines: u64,
 }
 
@@ -53,7 +55,8 @@ impl FromIterator<bool> for Share {
 pub type Lines<'a> = BTreeMap<(&'a str, u32), bool>;
 
 impl CodeCoverage {
-    /// Adds the coverage of other runs of the same binary. Their patch replaces an earlier one.
+    /// Adds the coverage of other runs of the same binary. If `other` has a patch, it replaces the
+    /// earlier one.
     pub fn add(&mut self, other: CodeCoverage) {
         for (name, FunctionCoverage { package, runs, lines }) in other.functions {
             let own = self.functions.entry(name).or_default();

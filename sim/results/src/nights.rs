@@ -1,8 +1,9 @@
 //! The results of nightly runs ("nights"), and the status of each failure across them.
 //!
-//! A night is red if a failure occurs in it that is not muted. A mute covers what its author could
-//! see: the failure as it was in one night. It covers no further expectation, no much worse value,
-//! and no return of the failure after it was resolved.
+//! A nightly run is red if it has a failure that is not muted. The user mutes a failure with a line
+//! in a file. That line covers the failure only as it was in one nightly run. It does not cover
+//! another failed expectation, a much worse measured value, or a return of the failure after it was
+//! resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,21 +14,24 @@ use crate::tally::Tally;
 use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 
-/// The gap of a night that a signal has ended.
+/// The entry in [`Night::gaps`] for a nightly run that a signal ended.
 pub const INTERRUPTED: &str = "the night was interrupted";
 
-/// How the name of a regression of performance begins.
+/// The prefix of the name of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
-/// In the comment of a mute, this precedes the number of the night whose report has printed it.
+/// In the comment of a mute, this text precedes the number of the nightly run that suggested the
+/// mute.
 const SEEN_IN: &str = "seen in night ";
-/// And this precedes the worst measured value, which must outlast the loss of the archive.
+/// In the comment of a mute, this text precedes the worst measured value. The value is kept there
+/// so that it survives the loss of the archive.
 const VALUE: &str = "with the value ";
 
 /// The results of one nightly run. A *test* is a scenario on a kind of server: `swarm`,
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Night {
-    /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
+    /// The build of detsim that wrote the record. This field comes first, so that a newer format is
+    /// reported as such before any other field fails to parse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_by: Option<Build>,
     /// Sequence number, starting at 1.
@@ -40,7 +44,7 @@ pub struct Night {
     /// The checkout's commit; empty if run outside a checkout.
     #[serde(default)]
     pub commit: String,
-    /// The first seed; no other night has run it.
+    /// The first seed. No earlier nightly run has used it.
     pub first_seed: u64,
     /// One more than the highest seed.
     pub next_seed: u64,
@@ -55,94 +59,95 @@ pub struct Night {
     /// The failures that the user has muted, with the reasons given.
     #[serde(rename = "acknowledged")]
     pub muted: BTreeMap<String, String>,
-    /// The failures that a retry or a measurement has shown to be gone.
+    /// The failures that no longer occurred when they were retried or measured again.
     #[serde(default)]
     pub refuted: BTreeSet<String>,
     /// The performance of each test that is measured.
     #[serde(default)]
     pub measured: BTreeMap<String, Measured>,
-    /// The servers, verdicts, known defects and remarks of the runs.
+    /// The servers, verdicts, known bugs and remarks of the runs.
     #[serde(default)]
     pub tally: Tally,
-    /// What the runs reached.
+    /// The coverage of the runs.
     #[serde(default)]
     pub coverage: Coverage,
-    /// The planted defect found by the harness's self-test; empty if none was looked for.
+    /// The planted bug that the harness's self-test found. It is empty if there was no self-test.
     #[serde(default)]
     pub found_defect: String,
-    /// The planted defect was missed, which fails the night.
+    /// Whether the self-test missed its planted bug, which fails the nightly run.
     #[serde(default)]
     pub is_blind: bool,
-    /// Why the night is incomplete, which fails it: `shard 2/4 is missing`.
+    /// The reasons why the nightly run is incomplete, such as `shard 2/4 is missing`. Any entry
+    /// fails it.
     #[serde(default)]
     pub gaps: Vec<String>,
-    /// What else was skipped or repaired.
+    /// Warnings about anything else that was skipped or repaired.
     pub remarks: Vec<String>,
-    /// What detsim itself left out, which asks nothing of the reader.
+    /// Notes on what detsim left out. They require no action from the user.
     #[serde(default)]
     pub limits: Vec<String>,
 }
 
-/// Figures by names such as `write.p99_ns`. `None` stands for a request that was not served.
+/// Figures by keys such as `write.p99_ns`. `None` means that a request was not served.
 pub type Figures = BTreeMap<String, Option<f64>>;
 
-/// The performance of one test in one night.
+/// The performance of one test in one nightly run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Measured {
-    /// The name of its scenario.
+    /// The name of the test's scenario.
     pub scenario: String,
     /// The figures of each run.
     pub runs: Vec<Figures>,
     /// The simulation version; `None` for real processes.
     pub simulation: Option<u32>,
-    /// The programs that were measured, with the beginnings of their checksums.
+    /// The programs that were measured, each with a prefix of its checksum.
     pub binary: String,
-    /// The lines of its scenario.
+    /// The lines of the test's scenario.
     pub script: Vec<String>,
-    /// The command that shows such figures in detail.
+    /// The command that measures the same scenario and shows the details.
     pub command: String,
-    /// The night with which the next one is compared.
+    /// The number of the nightly run with which the next one is compared.
     pub baseline: u64,
 }
 
-/// What the runs of a night reached.
+/// The coverage that a nightly run achieved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// The number of runs that reached each goal, including those that none reached.
+    /// The number of runs that reached each coverage goal. Goals that no run reached have 0.
     pub goals: BTreeMap<String, u64>,
     /// How many combinations of a request and its outcome occurred, and how many there are.
     pub outcomes: (u64, u64),
 }
 
-/// The runs of one test in one night that failed with the same signature.
+/// The runs of one test that failed with the same signature in one nightly run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The test.
+    /// The test that failed.
     pub test: String,
-    /// The worst verdict among them.
+    /// The worst verdict among the runs.
     pub verdict: Verdict,
-    /// Their number; 0 if it showed only in a retry or a measurement.
+    /// The number of failed runs. It is 0 if the failure occurred only in a retry or a measurement.
     pub runs: u64,
-    /// The seed of the shortest. The other fields are about that run too.
+    /// The seed of the shortest run. The following fields describe that run.
     #[serde(default)]
     pub seed: u64,
-    /// The explanation.
+    /// The failure in one sentence.
     pub explanation: String,
     /// What the failure requires, if it was shrunk.
     pub needs: String,
     /// The replay command.
     pub command: String,
-    /// The path of its report, relative to that night's report.
+    /// The path of the run's HTML report, relative to the nightly report.
     #[serde(default, rename = "page")]
     pub html_report: Option<String>,
-    /// The path of its bundle, relative to that night's report.
+    /// The path of the run's bundle, relative to the nightly report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
-    /// Its shrunk scenario, or else the plan of a generated one: another build may generate another
-    /// scenario from the same seed.
+    /// The shrunk scenario or, failing that, the plan of a generated scenario. It is stored because
+    /// another build may generate a different scenario from the same seed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub plan: String,
-    /// With how many of eight other seeds that scenario has failed too.
+    /// How many of eight other seeds also failed with that scenario.
     #[serde(default)]
     pub failing_seeds: u64,
     /// A digest of the user's scenario, which shows whether that has changed since.
@@ -153,16 +158,16 @@ pub struct Failure {
     pub expectations: BTreeMap<String, i64>,
 }
 
-/// What tells a failure from others, and what the line says that mutes it. Many scenarios can
-/// fail the same rule for different reasons, so each has its own failures.
+/// The name that identifies a failure across nightly runs, and in the file of muted failures. It
+/// includes the test, because different scenarios can violate the same rule for different reasons.
 pub fn failure_name(signature: &str, test: &str) -> String {
     let location = if test == GENERATED { String::new() } else { format!(" in {test}") };
     let name = format!("{signature}{location}").split_whitespace().collect::<Vec<_>>().join(" ");
-    // That would begin a comment.
+    // In the file of muted failures, an unescaped ` #` would begin a comment.
     name.replace(" #", " \\#")
 }
 
-/// A test as a reader knows it: `ci/upgrade.scenario on etcd`.
+/// The name of a test as reports show it, such as `ci/upgrade.scenario on etcd`.
 pub fn test_title(test: &str) -> String {
     let test = test.trim_end_matches(" in the sandbox world");
     match test.strip_prefix(GENERATED).filter(|rest| rest.is_empty() || rest.starts_with(' ')) {
@@ -171,10 +176,10 @@ pub fn test_title(test: &str) -> String {
     }
 }
 
-/// The gap of a night whose runs were all skipped.
+/// The entry in [`Night::gaps`] for a nightly run in which all runs were skipped.
 pub const NOTHING_RAN: &str = "no scenario could run";
 
-/// The message for a night that missed its planted defect.
+/// The message for a nightly run whose self-test missed the planted bug.
 pub const BLIND: &str =
     "the harness failed its self-test: it did not find a deliberately planted bug";
 
@@ -189,7 +194,7 @@ impl Night {
         self.tests.values().sum()
     }
 
-    /// Whether a signal has ended it.
+    /// Whether a signal ended the nightly run.
     pub fn is_interrupted(&self) -> bool {
         self.gaps.iter().any(|gap| gap == INTERRUPTED)
     }
@@ -199,14 +204,14 @@ impl Night {
         self.muted.get(failure).map(String::as_str)
     }
 
-    /// Why the night is red whatever was muted.
+    /// The problems of the nightly run itself. They make it red, and cannot be muted.
     pub fn harness_faults(&self) -> impl Iterator<Item = &str> {
         self.gaps.iter().map(String::as_str).chain(self.is_blind.then_some(BLIND))
     }
 }
 
 impl Failure {
-    /// A failure of a test, without any run.
+    /// A failure of a test that has no run attached yet.
     pub fn new(test: &str, verdict: Verdict, explanation: String, command: String) -> Failure {
         Failure {
             test: test.to_owned(),
@@ -226,22 +231,22 @@ impl Failure {
     }
 }
 
-/// A failure's status, given the nights so far.
+/// The status of a failure, given all nightly runs so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureStatus {
     /// First seen tonight.
     New,
     /// Seen again tonight after being resolved.
     Back,
-    /// Seen tonight, and in more than half of the nights since it first appeared.
+    /// Seen tonight, and in more than half of the nightly runs since it first appeared.
     Ongoing,
-    /// Seen tonight, but in at most half of the nights since it first appeared.
+    /// Seen tonight, but in at most half of the nightly runs since it first appeared.
     Rare,
     /// Not seen tonight; this many more runs must pass before it counts as resolved.
     Silent(u64),
     /// Not resolved, and its test did not run tonight.
     Untested,
-    /// Had it not been fixed, it would have recurred by now with 95% confidence.
+    /// Considered fixed: otherwise it would have recurred by now, with 95% confidence.
     Resolved,
 }
 
@@ -269,41 +274,42 @@ impl FailureStatus {
     }
 }
 
-/// Why a line no longer mutes its failure.
+/// The reason why a line in the file of muted failures no longer mutes its failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lapse<'a> {
-    /// The line is older than the failure, so its author has meant another one.
+    /// The line is older than the failure, so its author meant a different failure.
     Unseen,
     /// The failure was resolved, and has returned.
     Returned,
-    /// This statement fails too.
+    /// This statement of the scenario has also started to fail.
     Further(&'a str),
-    /// This statement has measured a much worse value.
+    /// This statement measured a much worse value than when the failure was muted.
     Worse(&'a str),
 }
 
-/// A failure over all nights.
+/// The history of one failure over all nightly runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailureHistory<'a> {
-    /// Its `failure_name`.
+    /// The name that [`failure_name`] gives the failure.
     pub name: &'a str,
-    /// Its current status.
+    /// The failure's current status.
     pub state: FailureStatus,
-    /// Whether it fails the last night.
+    /// Whether the failure makes the latest nightly run red.
     pub is_red: bool,
-    /// Why it does, although a line mutes it.
+    /// If a line mutes the failure but it is red anyway, the reason for that.
     pub lapse: Option<Lapse<'a>>,
-    /// The first night it occurred.
+    /// The number of the first nightly run with this failure.
     pub first: u64,
-    /// The last night it occurred.
+    /// The number of the latest nightly run with this failure.
     pub last: u64,
-    /// Number of failed runs over all nights.
+    /// The number of failed runs over all nightly runs.
     pub runs: u64,
-    /// Details from the last night it occurred.
+    /// The details of the latest occurrence.
     pub failure: &'a Failure,
 }
 
-/// All failures as of the last night: the red ones first, then by status.
+/// Returns the history of every failure so far. Red failures come first, and the rest are sorted by
+/// status.
 pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     let mut all: BTreeMap<&str, FailureHistory<'_>> = BTreeMap::new();
     for night in nights {
@@ -339,7 +345,7 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     all
 }
 
-/// The last night's verdict: that of its worst red failure, or of the harness.
+/// The verdict of the latest nightly run: the worst among its red failures and its own problems.
 pub fn verdict(nights: &[Night]) -> Verdict {
     let red = failure_histories(nights).into_iter().filter(|history| history.is_red);
     let faults = nights.last().into_iter().flat_map(Night::harness_faults);
@@ -348,10 +354,11 @@ pub fn verdict(nights: &[Night]) -> Verdict {
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 
-/// The index of the night whose occurrence of a failure the last night's mute is about.
+/// Finds the index of the nightly run whose occurrence of `failure` the current mute refers to.
 ///
-/// That is the night which its comment names, or else the last one with that failure before the
-/// line was written. A line that comes with a new archive is about the first night that reads it.
+/// This is the nightly run that the mute's comment names, or else the last one with that failure
+/// before the mute was added. If the mute is older than the archive, it refers to the archive's
+/// first nightly run.
 pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
     let reason = nights.last()?.reason(failure)?;
     let is_without = |night: &Night| night.reason(failure) != Some(reason);
@@ -369,7 +376,7 @@ fn number_after(comment: &str, words: &str) -> Option<i64> {
 }
 
 impl<'a> FailureHistory<'a> {
-    /// The line that mutes the failure as it was in its last night.
+    /// The line that mutes the failure as it was at its latest occurrence.
     pub fn mute(&self) -> String {
         let worst = self.failure.expectations.values().max();
         let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
@@ -393,7 +400,7 @@ impl<'a> FailureHistory<'a> {
         if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
 
-    /// Why tonight's line does not mute tonight's occurrence, if it does not.
+    /// The reason why the failure's mute does not cover tonight's occurrence, or `None` if it does.
     fn lapse(&self, nights: &[Night]) -> Option<Lapse<'a>> {
         let of = |index: &usize| nights[*index].failures.get(self.name);
         let Some(shown) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
@@ -402,7 +409,8 @@ impl<'a> FailureHistory<'a> {
         if returns.any(|index| self.runs_missing(&nights[..index]) == Some(0)) {
             return Some(Lapse::Returned);
         }
-        // The nights of version 0.2.0 have no values.
+        // Records that version 0.2.0 wrote have no values, so compare with the first record that
+        // has some.
         let has_values =
             |index: &usize| of(index).is_some_and(|failure| !failure.expectations.is_empty());
         let index = (shown..nights.len()).find(has_values)?;
@@ -411,15 +419,15 @@ impl<'a> FailureHistory<'a> {
         self.failure.expectations.iter().find_map(|(statement, now)| match muted.get(statement) {
             None => Some(Lapse::Further(statement)),
             Some(then) => {
-                // A value that is worse by half is more than the difference between seeds.
+                // Values vary between seeds, so only one that is more than 50% worse counts.
                 let then = named.min(*then);
                 (*now > then.saturating_add(then.abs() / 2)).then_some(Lapse::Worse(statement))
             }
         })
     }
 
-    /// How many runs of its test must pass in a row before it counts as resolved; `None` if these
-    /// nights do not have it.
+    /// The number of consecutive runs of the test that must pass before the failure counts as
+    /// resolved. Returns `None` if the failure does not occur in `nights`.
     ///
     /// A failure seen in `r` of `n` runs is resolved after `3 n / r` runs without it: had nothing
     /// changed, that would happen one time in twenty (the rule of three).
@@ -432,8 +440,9 @@ impl<'a> FailureHistory<'a> {
         Some((3 * runs / failed.max(1)).max(1))
     }
 
-    /// How many of those runs are still missing; `None` if it occurred in the last night, or never.
-    /// An incomplete night may not have retried it, and so does not count.
+    /// The number of passing runs that are still needed to resolve the failure. Returns `None` if
+    /// it occurred in the latest nightly run, or never. Incomplete nightly runs do not count,
+    /// because they may not have retried the failure.
     fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
         let needed = self.runs_to_resolve(nights)?;
         let last = nights.iter().rposition(|night| night.failures.contains_key(self.name))?;

@@ -22,27 +22,28 @@ pub struct RunSummary {
     /// The real servers with their versions: `etcd 3.6.18`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
-    /// Whether it has the logs of real servers. Those of a running cluster are out of reach.
+    /// Whether the run has logs of real servers. The logs of a cluster that detsim did not start
+    /// are not available.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_server_logs: bool,
-    /// The `compat-version` of its first member, if it had one.
+    /// The `compat-version` flag of the first member, if it was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compat_version: Option<String>,
     /// The verdict.
     pub verdict: Verdict,
-    /// The run's own verdict, if its command demanded more and made it undecided.
+    /// The run's original verdict, if the command's stricter criteria changed it to undecided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overruled: Option<Verdict>,
-    /// It checked nothing.
+    /// Whether the run checked nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_vacuous: bool,
-    /// The names in its `option accept=`.
+    /// The names of the known bugs that the scenario accepts with `option accept=`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepts: Vec<String>,
-    /// The known defects that it met.
+    /// The known bugs of etcd that the run hit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defects: Vec<DefectMet>,
-    /// Which requests it avoided, and for which defects.
+    /// The requests that the run avoided because of known bugs, with the names of those bugs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<String>,
     /// The primary finding's [`signature`]; empty when there is none.
@@ -55,25 +56,27 @@ pub struct RunSummary {
     /// The signatures of the failures that do not follow from the primary one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
-    /// The statements that have failed, if every seed runs the same ones.
+    /// The statements that failed. They are recorded only if every seed runs the same statements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmet: Vec<Unmet>,
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
-    /// What the assertions of its applications ask of some run, and whether this one has done it.
+    /// The coverage goals that the applications' assertions define, each with whether this run
+    /// reached it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub app_goals: BTreeMap<String, bool>,
-    /// What its applications have met; `None` if it has none.
+    /// The difficult situations that the applications met, or `None` if the run has no
+    /// applications.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub situations: Option<Vec<Situation>>,
     /// The names of the applications that no fault has reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached_apps: Vec<String>,
-    /// If an application has failed, the last lines that it had printed by then.
+    /// If an application failed, the last lines that it printed before the failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_output: Vec<String>,
-    /// The rules that it was warned of.
+    /// The rules that produced warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Hash of all events, in deterministic worlds.
@@ -86,7 +89,7 @@ pub struct RunSummary {
     pub operations: u64,
     /// The replay command.
     pub command: String,
-    /// Relative path of the run's report, if it has one.
+    /// The relative path of the run's HTML report, if one was written.
     #[serde(rename = "page")]
     pub html_report: Option<String>,
     /// The shrunk run, if any.
@@ -97,13 +100,14 @@ pub struct RunSummary {
 /// A statement of a scenario that has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unmet {
-    /// The rule of its finding: `expect/latency`.
+    /// The signature of the resulting finding, such as `expect/latency`.
     pub signature: String,
-    /// Its text.
+    /// The statement's text.
     pub statement: String,
     /// What happened.
     pub what: String,
-    /// For a limit, the measured value as `PerformanceResult::badness` has it; otherwise 0.
+    /// For a performance expectation, the measured value as in `PerformanceResult::badness`.
+    /// Otherwise it is 0.
     pub badness: i64,
 }
 
@@ -132,23 +136,24 @@ impl Unmet {
     }
 }
 
-/// A known defect that a run met.
+/// A known bug of etcd that a run hit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DefectMet {
-    /// Whether the user accepted it.
+    /// Whether the user accepted the bug, so that it does not fail the run.
     pub is_accepted: bool,
-    /// Its name: `13766`.
+    /// The bug's name, such as `13766`.
     pub name: String,
-    /// What goes wrong, with etcd's issue.
+    /// A description of the bug, with a reference to etcd's issue.
     pub what: String,
     /// The release that fixes it, if any.
     pub fixed_in: Option<String>,
 }
 
 impl DefectMet {
-    /// The defects of a run's labels, each once.
+    /// The distinct known bugs that a run's findings are labelled with.
     fn all(run: &RunRecord) -> Vec<DefectMet> {
-        // A finding may have been accepted by another label, or expected.
+        // A label that is not accepted failed the run only if findings remain. Its finding may have
+        // been expected, or accepted through another label.
         let labels =
             run.labels.iter().filter(|label| label.is_accepted || !run.findings.is_empty());
         let defects = labels.map(|label| DefectMet {
@@ -177,14 +182,15 @@ pub const fn before_remark(run: &RunRecord) -> &'static str {
     if run.verdict.is_green() { "passed, but" } else { "remark:" }
 }
 
-/// Why a run's violations have not failed it, if that needs saying.
+/// A sentence that explains why a run passed despite violations. Returns `None` if it had no
+/// expected violation, or failed anyway.
 pub fn why_not_failed(run: &RunRecord) -> Option<&'static str> {
     (run.findings.is_empty() && !run.expected.is_empty()).then_some(
         "The scenario expects or allows the violation below, so it does not fail the run.",
     )
 }
 
-/// For each known defect that a run met, a line with the rules that it broke.
+/// Returns a line for each known bug of etcd that a run hit, with the rules that the bug violated.
 pub fn defect_lines(run: &RunRecord) -> Vec<String> {
     let line = |defect: DefectMet| {
         let labels = run.labels.iter().filter(|label| label.defect == defect.name);
@@ -199,36 +205,37 @@ pub fn defect_lines(run: &RunRecord) -> Vec<String> {
 pub struct ShrunkRun {
     /// What the failure requires: `3 members, one network fault for 1.2 s, 4 operations`.
     pub needs: String,
-    /// Whether shrinking has left some of that untested, so that the failure may need less.
+    /// Whether shrinking did not try to remove all of those parts, so that the failure may need
+    /// less.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_untested: bool,
     /// Whether shrinking ran out of time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unfinished: bool,
-    /// With how many of eight other seeds it fails too, as far as that was tried.
+    /// How many of eight other seeds also fail, among those that were tried.
     #[serde(default)]
     pub failing_seeds: u64,
-    /// Its failure in one sentence.
+    /// The shrunk run's failure in one sentence.
     #[serde(default)]
     pub explanation: String,
-    /// The other rules that it violates, with their numbers of findings.
+    /// The other rules that the shrunk run violates, each with its number of findings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consequences: Vec<(String, u64)>,
-    /// Relative path of its scenario.
+    /// The relative path of the shrunk scenario.
     pub scenario: String,
-    /// Relative path of its report.
+    /// The relative path of the shrunk run's HTML report.
     #[serde(rename = "page")]
     pub html_report: String,
 }
 
 impl ShrunkRun {
-    /// The words that go before `needs`. They claim only what was tested.
+    /// The words that introduce `needs`. They say "needs" only if removing each part was tried.
     pub fn verb(&self) -> &'static str {
         if self.has_untested { "shrunk to" } else { "needs" }
     }
 }
 
-/// The goals of applications, each with the number of runs that have reached it.
+/// The applications' coverage goals, each with the number of runs that reached it.
 pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap<&'a str, u64> {
     let mut goals = BTreeMap::new();
     for (goal, is_reached) in runs.into_iter().flat_map(|run| &run.app_goals) {
@@ -238,14 +245,14 @@ pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap
 }
 
 impl RunSummary {
-    /// The summary of a run, with no report.
+    /// Summarizes a run. The caller fills in `html_report`, `small` and `unmet` later.
     pub fn of(run: &RunRecord) -> RunSummary {
         let (mut explanation, consequences, also) = match Diagnosis::of(run) {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
             None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
         let labels = run.labels.iter().filter(|label| Some(&label.finding) == run.primary());
-        // Equal findings have a label each.
+        // Identical findings each have their own label, so remove the duplicates.
         explanation.extend(BTreeSet::from_iter(labels.map(|label| format!(" {label}"))));
         let goals = run.history.app_goals().into_iter();
         let servers = real_servers(run);
@@ -286,7 +293,8 @@ impl RunSummary {
         }
     }
 
-    /// What a [`json_line`] says of a run's result, without its times.
+    /// Parses a line that [`json_line`] wrote. The times are not restored. Returns `None` if the
+    /// line is not such a result.
     pub fn of_json_line(line: &str) -> Option<RunSummary> {
         let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
             return None;
@@ -306,17 +314,18 @@ impl RunSummary {
         serde_json::from_value(all).ok()
     }
 
-    /// Its failure in one sentence: that of the shrunk run if there is one, which names the causes.
+    /// The failure in one sentence. The shrunk run's sentence is preferred, because it names the
+    /// causes.
     pub fn headline(&self) -> &str {
         self.small.as_ref().map_or(&self.explanation, |small| &small.explanation)
     }
 
-    /// Its servers, real or simulated.
+    /// The servers that the run tested, whether real or simulated.
     pub fn tested(&self) -> Vec<String> {
         or_simulated(self.servers.clone(), &self.world, self.compat_version.as_deref())
     }
 
-    /// Whether it never began, whatever its command made of that.
+    /// Whether the run was skipped, even if the command then changed its verdict to undecided.
     pub fn was_skipped(&self) -> bool {
         self.overruled.unwrap_or(self.verdict) == Verdict::Skipped
     }
@@ -331,7 +340,8 @@ impl RunSummary {
         self.verdict > Verdict::Accepted
     }
 
-    /// The run once for each of its failures, so that muting one hides no other.
+    /// Returns one copy of the summary for each independent failure of the run, so that muting one
+    /// failure does not hide another.
     pub fn by_failure(&self) -> Vec<RunSummary> {
         let own = RunSummary { also: Vec::new(), ..self.clone() };
         let mut others = BTreeSet::from_iter(&self.also);
@@ -372,7 +382,7 @@ impl RunSummary {
     }
 }
 
-/// The real servers of a run, also if its world could not be made.
+/// The real servers of a run. They are known even if the world could not be created.
 fn real_servers(run: &RunRecord) -> Vec<String> {
     if !run.evidence.servers.is_empty() {
         return run.evidence.servers.clone();
@@ -391,7 +401,8 @@ fn compat_version(run: &RunRecord) -> Option<&str> {
     run.history.processes.first()?.flag("compat-version")
 }
 
-/// A world without real servers has the detcd that is built with this crate, of the same version.
+/// Returns `servers`, or a description of the simulated detcd if there are none. The simulated
+/// detcd has the same version as this crate.
 fn or_simulated(mut servers: Vec<String>, world: &str, compat: Option<&str>) -> Vec<String> {
     if servers.is_empty() && !world.is_empty() {
         let compat = compat.unwrap_or(DEFAULT_COMPAT_VERSION);

@@ -1,5 +1,5 @@
 //! Totals over many runs, shared by all report formats: the servers tested, the verdicts, the known
-//! etcd defects that occurred, the requests avoided because of such defects, and remarks.
+//! bugs of etcd that occurred, the requests avoided because of such bugs, and remarks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,46 +13,46 @@ use detsim_record::words::counted;
 
 /// The name of all generated scenarios.
 pub const GENERATED: &str = "swarm";
-/// What a tally is called in a report.
+/// The heading of the tally in a report.
 pub const HEADING: &str = "What was tested";
-/// How many remarks of a scenario are spelled out. Generated scenarios have thousands.
+/// The maximum number of remarks listed per scenario. Generated scenarios have thousands.
 const REMARKS_MAX: usize = 5;
 
-/// Runs, added up.
+/// The totals of a set of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// The servers with their versions: `etcd 3.6.18`, `detcd 0.1.0 as etcd 3.7 (simulated)`.
     pub servers: BTreeSet<String>,
     /// The number of runs that passed.
     pub passed: u64,
-    /// Of those whose only violations are of accepted defects.
+    /// The number of runs whose only violations come from accepted known bugs.
     pub accepted: u64,
-    /// Of those that are undecided.
+    /// The number of undecided runs.
     pub undecided: u64,
-    /// Of those that were skipped.
+    /// The number of skipped runs.
     pub skipped: u64,
-    /// Of all others.
+    /// The number of runs with any other verdict.
     pub failed: u64,
-    /// What any run was told to accept: names of defects, or `unfixed`.
+    /// The known bugs that any run was told to accept, by name, or `unfixed`.
     pub accepts: BTreeSet<String>,
-    /// The known defects that were met; first those that failed runs.
+    /// The known bugs of etcd that the runs hit. Bugs that failed a run come first.
     pub defects: Vec<Counted<DefectMet>>,
-    /// Which requests were avoided, and for which defects.
+    /// The requests that were avoided because of known bugs, with the names of those bugs.
     pub avoided: BTreeSet<String>,
-    /// Each scenario's most frequent remarks, and one that stands for its others.
+    /// Each scenario's most frequent remarks, and one more entry that counts the rest.
     pub remarks: Vec<Counted<String>>,
 }
 
-/// Something that some runs have, and the first of those runs.
+/// An item that occurred in some runs, with their number and the first of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counted<T> {
-    /// What they have.
+    /// The item, such as a remark or a known bug.
     pub item: T,
-    /// Their number.
+    /// The number of runs in which the item occurred.
     pub runs: u64,
-    /// The scenario of the first.
+    /// The scenario of the first such run.
     pub scenario: String,
-    /// Its seed.
+    /// The seed of the first such run.
     pub seed: u64,
 }
 
@@ -76,7 +76,7 @@ impl<T: fmt::Display> fmt::Display for Counted<T> {
     }
 }
 
-/// The runs by each of their items.
+/// Groups runs by the items that `items` returns. A run appears under each of its items.
 fn by_item<'a, T: Ord>(
     runs: &[&'a RunSummary],
     items: fn(&RunSummary) -> &[T],
@@ -103,7 +103,7 @@ pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
 }
 
 impl Tally {
-    /// Adds runs up, in any order.
+    /// Computes the totals. The result does not depend on the order of the runs.
     pub fn of<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> Tally {
         let runs = Vec::from_iter(runs);
         let mut tally = Tally::default();
@@ -138,14 +138,15 @@ impl Tally {
         ]
     }
 
-    /// Lines on the servers and their known defects.
+    /// Returns lines that name the servers, the known bugs that occurred, and what was accepted or
+    /// avoided.
     pub fn server_lines(&self) -> Vec<String> {
         let servers = self.servers.iter().map(|server| format!("server: {server}"));
         let defects = self.defects.iter().map(ToString::to_string);
         servers.chain(defects).chain(precautions(&self.accepts, &self.avoided)).collect()
     }
 
-    /// All of it, in lines.
+    /// Returns the whole tally as lines of text.
     pub fn lines(&self) -> Vec<String> {
         let counts = self.counts().map(|(name, count)| format!("{count} {name}")).join(", ");
         let remarks = self.remarks.iter().map(|remark| format!("remark: {remark}"));
@@ -153,7 +154,8 @@ impl Tally {
     }
 }
 
-/// Lines on what runs were told to accept, and on what they avoided.
+/// Returns lines that list the known bugs that runs were told to accept, and the requests that they
+/// avoided.
 pub fn precautions<'a>(
     accepts: impl IntoIterator<Item = &'a String>,
     avoided: impl IntoIterator<Item = &'a String>,

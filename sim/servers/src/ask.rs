@@ -9,8 +9,8 @@ use crate::ServerError;
 
 type Question = (PathBuf, Vec<String>);
 
-/// The first line that a program writes to its standard error, or nothing. The arguments must make
-/// it exit at once.
+/// Runs a program and returns the first line of its standard error, which may be empty. The
+/// arguments must make the program exit at once.
 pub fn first_error(program: &Path, arguments: Vec<String>) -> Result<String, ServerError> {
     static ANSWERS: Mutex<BTreeMap<Question, String>> = Mutex::new(BTreeMap::new());
     let question = (program.to_owned(), arguments);
@@ -20,7 +20,7 @@ pub fn first_error(program: &Path, arguments: Vec<String>) -> Result<String, Ser
     }
     let output = Command::new(program).args(&question.1).env_clear().output();
     let output = output.map_err(|error| ServerError::unusable(program, error))?;
-    // Silence from a program that was killed is no answer to remember.
+    // Do not cache the empty output of a program that a signal killed.
     if output.status.code().is_none() {
         return Err(ServerError::unusable(program, output.status));
     }

@@ -11,10 +11,10 @@ use crate::{Server, ServerError, ask, choose};
 
 const COMPAT: &str = "compat-version";
 const FEATURE_GATES: &str = "feature-gates";
-/// What a flag's name begins with until it is stable.
+/// The prefix of a flag's name until the flag becomes stable.
 const EXPERIMENTAL: &str = "experimental-";
 
-/// What etcd says of a flag and of a feature gate that it does not know.
+/// Parts of etcd's error messages for an unknown flag and for an unknown feature gate.
 const REJECTIONS: [&str; 2] = ["not defined", "unrecognized feature gate"];
 
 /// Feature gates of 3.6 that were flags of 3.5.
@@ -27,21 +27,21 @@ const GATES: [(&str, &str); 6] = [
     ("TxnModeWriteWithSharedBuffer", "experimental-txn-mode-write-with-shared-buffer"),
 ];
 
-/// Where a world puts a member whose launch does not say.
+/// The name, directory and URLs that a world gives a member, unless the scenario sets them.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// The member's name.
     pub name: String,
-    /// Its data directory.
+    /// The member's data directory.
     pub data_dir: String,
-    /// The URL that it listens on and advertises for peers.
+    /// The URL on which the member listens for peers, and which it advertises to them.
     pub peer_url: String,
-    /// The same for clients.
+    /// The URL on which the member listens for clients, and which it advertises to them.
     pub client_url: String,
 }
 
 impl Place {
-    /// The flags that put a member there.
+    /// The flags that set this name, directory and URLs.
     pub fn flags(self) -> [(&'static str, String); 6] {
         [
             ("name", self.name),
@@ -54,7 +54,7 @@ impl Place {
     }
 }
 
-/// Appends those of the defaults that are not given.
+/// Appends each default whose flag is not set yet.
 pub fn add_defaults(flags: &mut Flags, defaults: impl IntoIterator<Item = (&'static str, String)>) {
     for (name, value) in defaults {
         if !flags.iter().any(|(flag, _)| flag == name) {
@@ -63,26 +63,27 @@ pub fn add_defaults(flags: &mut Flags, defaults: impl IntoIterator<Item = (&'sta
     }
 }
 
-/// Flags as a program's arguments.
+/// Formats flags as command-line arguments: `--name=value`.
 pub fn arguments(flags: &[(String, String)]) -> Vec<String> {
     flags.iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
-/// Checks that the server which a launch selects has its flags.
+/// Checks that the server that a launch selects supports the launch's flags.
 ///
 /// # Errors
 ///
-/// If there is no such server, or it lacks a flag.
+/// Fails if there is no such server, or if it lacks a flag.
 pub fn check_flags(servers: &[Server], launch: &Launch) -> Result<(), ServerError> {
     choose(servers, launch)?.flags(launch).map(drop)
 }
 
 impl Server {
-    /// The flags of a launch that are for the server's command line.
+    /// The flags of a launch that go on this server's command line.
     ///
     /// # Errors
     ///
-    /// If it is to be another version, or flags are translated and its release lacks one.
+    /// Fails if `compat-version` names another version of etcd, or if flags are translated and this
+    /// release has no equivalent of one.
     pub fn flags(&self, launch: &Launch) -> Result<Flags, ServerError> {
         let mut given = self.versioned(&launch.flags)?;
         given.retain(|(name, _)| name != SERVER && !flags::is_variable(name));
@@ -95,7 +96,7 @@ impl Server {
         for (name, value) in &given {
             match spelling.of(name, value) {
                 Ok(flags) => spelled.extend(flags),
-                // The server judges a name that no release has.
+                // Pass on a flag that no release has, so that the server itself rejects it.
                 Err(Unsupported(_)) if !is_known(name) => {
                     spelled.push((name.clone(), value.clone()));
                 }
@@ -109,13 +110,14 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// If the program cannot be run.
+    /// Fails if the program cannot be run.
     pub fn has_flag(&self, name: &str, value: &str) -> Result<bool, ServerError> {
         let value = if name == FEATURE_GATES { value } else { "" };
         Spelling { server: self, compat: None }.accepts(name, value)
     }
 
-    /// The flags with the `compat-version` that detcd is to have, or without the one that etcd has.
+    /// Handles `compat-version`, which only detcd has. For detcd, it adds the default version. For
+    /// etcd, it removes the flag, and fails if the flag names another version.
     pub(crate) fn versioned(&self, flags: &[(String, String)]) -> Result<Flags, ServerError> {
         let mut flags = flags.to_vec();
         let Some(release) = self.release else {
@@ -131,15 +133,15 @@ impl Server {
     }
 }
 
-/// Asks a server for its names of flags.
+/// Translates flags to the names that one server uses, by probing its binary.
 struct Spelling<'a> {
     server: &'a Server,
-    /// detcd has the flags of the version that it emulates.
+    /// The `compat-version` flag for detcd, whose flags depend on the version that it emulates.
     compat: Option<(String, String)>,
 }
 
 impl Spelling<'_> {
-    /// The flags that mean to this server what the given one means to some release.
+    /// Translates a flag of any release into the equivalent flags of this server.
     fn of(&self, name: &str, value: &str) -> Result<Flags, ServerError> {
         if name == FEATURE_GATES {
             let gates = value.split(',').filter(|gate| !gate.is_empty());
@@ -158,7 +160,7 @@ impl Spelling<'_> {
         }
     }
 
-    /// A feature gate, or the flag that it was before.
+    /// Sets a feature gate or, for a server without that gate, the flag that the gate replaced.
     fn gate(&self, gate: &str, value: &str) -> Result<(String, String), ServerError> {
         if self.accepts(FEATURE_GATES, &format!("{gate}=true"))? {
             return Ok((FEATURE_GATES.to_owned(), format!("{gate}={value}")));
@@ -169,8 +171,8 @@ impl Spelling<'_> {
         }
     }
 
-    /// With `--version`, a server reads its flags and exits. It may object to the value, but then
-    /// it knows the name.
+    /// Whether the server knows a flag. With `--version`, it parses its flags and exits. An error
+    /// about the value still shows that it knows the name.
     fn accepts(&self, name: &str, value: &str) -> Result<bool, ServerError> {
         let mut asked = arguments(self.compat.as_slice());
         asked.extend([format!("--{name}={value}"), "--version".to_owned()]);
@@ -186,13 +188,13 @@ impl Spelling<'_> {
     }
 }
 
-/// Whether scenarios know the flag from some release.
+/// Whether the scenario language knows the flag from any release of etcd.
 fn is_known(name: &str) -> bool {
     let stable = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
     flags::names().any(|known| known == stable) || GATES.iter().any(|(_, flag)| *flag == name)
 }
 
-/// Joins the values of all `feature-gates`, at the place of the first.
+/// Merges all `feature-gates` flags into the first one.
 fn with_one_list_of_gates(flags: Flags) -> Flags {
     let mut joined = Flags::new();
     for (name, value) in flags {

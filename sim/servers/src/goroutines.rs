@@ -31,8 +31,8 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     groups
 }
 
-/// The functions of each group of goroutines in a process's output. Code that has recovered from a
-/// panic in order to log it, as etcd's scheduler does, is left out.
+/// Returns the function names of each distinct stack in a process's output. Frames that only
+/// recover from a panic in order to log it, as etcd's scheduler does, are left out.
 pub fn stacks(output: &str) -> Vec<Stack> {
     let functions = |group: Goroutines| {
         let start =

@@ -23,7 +23,7 @@ pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
 pub use self::obtain::{is_release, obtain, obtain_tools};
 pub use self::server::{Server, choose, identify};
 
-/// Takes from a world's capabilities what these servers, or their tools, cannot do.
+/// Removes from a world's capabilities those that these servers or their tools lack.
 pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
     let utility = servers[0].utility();
     if !utility.is_file() {
@@ -40,7 +40,7 @@ pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
 /// A server cannot do what is asked.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ServerError {
-    /// Its release lacks something. This is what was asked, as a verb phrase.
+    /// The server's release lacks a feature. The string is the requested action, as a verb phrase.
     #[error("cannot {0}")]
     Unsupported(String),
     /// The program cannot be found, read, run or understood.
@@ -49,7 +49,7 @@ pub enum ServerError {
 }
 
 impl ServerError {
-    /// The error of the world with this name.
+    /// Converts this into an error of the named world.
     pub fn in_world(self, world: &'static str) -> WorldError {
         match self {
             ServerError::Unsupported(what) => WorldError::Unsupported { world, what },

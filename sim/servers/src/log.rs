@@ -1,14 +1,14 @@
 //! Reads a member's log: its lines, the raft roles in them, and why the process exited.
 //!
-//! etcd writes one JSON object a line; what the Go runtime or the flag parser prints is plain text.
+//! etcd writes one JSON object per line. The Go runtime and the flag parser print plain text.
 
 use detsim_record::{LogEvent, LogLevel, MemberIndex, RaftRole, RaftState, Time};
 use serde_json::{Map, Value};
 
-/// The characters at the start of a line in which its time and level are looked for.
+/// The time and level of a plain-text line are searched for in this many leading characters.
 const HEAD_CHARS: usize = 64;
 
-/// Whether a line has the text: in its raw form, or in one of its fields once unescaped.
+/// Whether any line of the log contains `text`, either literally or in an unescaped JSON field.
 pub fn contains(log: &str, text: &str) -> bool {
     log.lines().any(|line| {
         line.contains(text)
@@ -39,12 +39,13 @@ pub fn exit_reason(log: &str) -> String {
         names.iter().find_map(|name| line[name].as_str()).map(str::to_owned)
     };
     let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
-    // What Go cannot recover from, it calls a fatal error. That of a bad access is only "fault".
+    // Go reports an unrecoverable error as "fatal error". For an invalid memory access, that
+    // message is only "fault", so prefer the line with the address.
     let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
     let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
     let panicked = || {
         let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
-        // The runtime's own messages do not say what has failed.
+        // A message of the Go runtime does not say where it occurred, so add the package.
         let package = panicking_package(&lines).filter(|_| message.starts_with("runtime error: "));
         Some(
             package
@@ -66,18 +67,18 @@ pub fn exit_reason(log: &str) -> String {
 fn panicking_package<'a>(lines: &[&'a str]) -> Option<&'a str> {
     let panic = lines.iter().rposition(|line| line.starts_with("panic: "))?;
     let trace = lines[panic..].iter().skip_while(|line| !line.starts_with("goroutine ")).skip(1);
-    // Other threads may go on logging in between, and each function is followed by its file.
+    // Skip the lines of file names, and the log lines that other threads write in between.
     let functions = trace.filter(|line| line.ends_with(')') && !line.starts_with(['{', '\t']));
     let names = functions.filter_map(|call| call.rsplit_once('(')?.0.rsplit('/').next());
     names.filter_map(|name| Some(name.split_once('.')?.0)).find(|package| *package != "runtime")
 }
 
-/// A line as an event, yet without its time on the run's clock.
+/// Parses a log line. The event's time is zero, and the caller must set it.
 pub fn parse(line: &str) -> LogEvent {
     parse_timed(line).1
 }
 
-/// The same, after the time of day that the line tells, in nanoseconds.
+/// Like [`parse`], but also returns the time of day in the line, in nanoseconds since midnight.
 pub fn parse_timed(line: &str) -> (Option<i64>, LogEvent) {
     let at = Time::ZERO;
     let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else {
@@ -91,7 +92,7 @@ pub fn parse_timed(line: &str) -> (Option<i64>, LogEvent) {
         Value::String(text) => text,
         other => other.to_string(),
     };
-    // The logger and the caller say nothing about the cluster; the file has them.
+    // Drop `logger` and `caller`, which say nothing about the cluster. They remain in the log file.
     let [time, severity, message, _, _] = ["ts", "level", "msg", "logger", "caller"]
         .map(|name| fields.remove(name).map(text).unwrap_or_default());
     let level = level(&severity).unwrap_or(LogLevel::Info);
@@ -123,7 +124,8 @@ fn time_of_day(text: &str) -> Option<i64> {
     Some((seconds * 1e9).round() as i64)
 }
 
-/// 1 if the line says that the transfer of a snapshot to a peer begins, and -1 if one has ended.
+/// Returns 1 if the line says that a snapshot transfer to a peer has begun, and -1 if it says that
+/// one has ended.
 pub fn transfer_change(line: &str) -> Option<i32> {
     match line.split_once(" database snapshot\"")?.0.rsplit('"').next()? {
         "sending" => Some(1),
@@ -148,18 +150,20 @@ pub fn is_own_removal(line: &str) -> bool {
         })
 }
 
-/// The last raft state that the log of one process tells.
+/// The last Raft state that the log of one process reports.
 pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
     let changes = log.lines().filter(|line| may_tell_role(line));
     changes.fold(None, |before, line| role(&parse(line), before, (member, 0)).or(before))
 }
 
-/// Whether it is worth parsing a line for [`role`].
+/// A cheap test for whether [`role`] could find a change in a line, which avoids parsing most
+/// lines.
 pub fn may_tell_role(line: &str) -> bool {
     line.contains(" term ")
 }
 
-/// The raft state after a line that tells a change of role or leader.
+/// Returns the Raft state after a log line that reports a change of role or leader, and `None` for
+/// any other line.
 pub fn role(
     line: &LogEvent,
     before: Option<RaftState>,
@@ -185,7 +189,8 @@ pub fn role(
         [.., "elected", "leader", leader] | [.., "changed", "leader", "from", _, "to", leader] => {
             (before?.identity, before?.role, id(leader)?)
         }
-        // If the leader of the new term is the old one, no other line names it.
+        // If the old leader is re-elected, this is the only line that names the leader of the new
+        // term.
         [.., "MsgApp" | "MsgHeartbeat" | "MsgSnap", _, _, "higher", "term", "from", leader] => {
             (before?.identity, RaftRole::Follower, id(leader)?)
         }

@@ -11,7 +11,7 @@ use crate::{Server, ServerError};
 const SCRIPT: &str = include_str!("obtain.sh");
 /// The script's exit code for a release that it does not know.
 const USAGE: i32 = 2;
-/// After a release, asks for etcd's own build of it: `3.7.5-official`.
+/// The suffix of a release that selects etcd's official binaries: `3.7.5-official`.
 const OFFICIAL: &str = "-official";
 
 /// Whether a text has the form of a release: `3.7`, `3.5.4` or `3.5.4-official`.
@@ -21,13 +21,16 @@ pub fn is_release(text: &str) -> bool {
     matches!(text.split('.').count(), 2 | 3) && text.split('.').all(is_number)
 }
 
-/// The path of an etcd of this release. It is looked for in `$DETCD_PEERS_DIR` and the cache, where
-/// `3.7` stands for one pinned patch, and is otherwise built or downloaded with its tools, with
-/// progress on standard error. The last resort is the `PATH`, whose etcd differs between machines.
+/// Returns the path of an etcd binary of this release. A minor version such as `3.7` stands for one
+/// pinned patch release.
+///
+/// It looks in `$DETCD_PEERS_DIR` and in the cache first. Otherwise it builds or downloads etcd
+/// with its tools, and prints progress to standard error. The `PATH` is the last resort, because
+/// its etcd differs between machines.
 ///
 /// # Errors
 ///
-/// If it is not there and cannot be built.
+/// Fails if the release is not installed, and cannot be built or downloaded.
 pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     let (cached, code) = script(release, "--no-build", Stdio::null())?;
     if let Some(found) = cached {
@@ -37,7 +40,7 @@ pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     if code == Some(USAGE) {
         return on_path(release).ok_or_else(|| failed("only 3.4 to 3.7 can be built"));
     }
-    // A server is of use without its tools.
+    // Ignore the exit code, because the server is usable even if its tools could not be obtained.
     let (built, _) = script(release, "--tools", Stdio::inherit())?;
     built.or_else(|| on_path(release)).ok_or_else(|| {
         failed("it could not be built or downloaded. Offline, pass --server etcd=PATH")
@@ -48,12 +51,12 @@ pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
 ///
 /// # Errors
 ///
-/// If bash is missing. That a tool could not be had is only said on standard error.
+/// Fails only if bash cannot be run. A missing tool is merely reported on standard error.
 pub fn obtain_tools(release: &str) -> Result<(), ServerError> {
     script(release, "--tools", Stdio::inherit()).map(drop)
 }
 
-/// Runs the script. Returns the server that it prints, and its exit code.
+/// Runs the script. Returns the server's path, if the script printed one, and the exit code.
 fn script(
     release: &str,
     switch: &str,

@@ -1,4 +1,4 @@
-//! A server's binary: which program and release it is.
+//! Identifies server binaries, and selects the one that a member runs.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,13 +17,13 @@ use crate::ServerError;
 pub struct Server {
     /// The binary's canonical path.
     pub program: PathBuf,
-    /// Its name and version: `etcd 3.6.18`, `detcd 0.1.0`.
+    /// The program's name and version: `etcd 3.6.18`, `detcd 0.1.0`.
     pub version: String,
     /// etcd's release; `None` for detcd, which supports every version.
     pub release: Option<Release>,
     /// The minor version that detcd emulates, unless the scenario sets `compat-version`.
     pub(crate) compat: Option<u32>,
-    /// Shared by all values for this binary.
+    /// The cached checksum, which all clones of this value share.
     sha256: Arc<OnceLock<Result<String, ServerError>>>,
 }
 
@@ -32,10 +32,10 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// If the program cannot be run, or is neither etcd nor detcd.
+    /// Fails if the program cannot be run, or is neither etcd nor detcd.
     pub fn identify(program: &Path) -> Result<Server, ServerError> {
         static IDENTIFIED: Mutex<BTreeMap<PathBuf, Server>> = Mutex::new(BTreeMap::new());
-        // A process starts in its own directory, where a relative path would mean something else.
+        // Members run in their own working directories, so a relative path would not work.
         let path = program.canonicalize().map_err(|error| ServerError::unusable(program, error))?;
         let mut identified = IDENTIFIED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(server) = identified.get(&path) {
@@ -62,7 +62,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// If it cannot be read.
+    /// Fails if the binary cannot be read.
     pub fn sha256(&self) -> Result<&str, ServerError> {
         let read = || {
             File::open(&self.program)
@@ -80,7 +80,8 @@ impl Server {
         (self.sha256() == Ok(sha256)).then(|| origin.to_owned())
     }
 
-    /// Where the tool for its snapshots and data directories is expected: beside it.
+    /// The expected path of the tool for snapshots and data directories, next to the server's
+    /// binary.
     pub fn utility(&self) -> PathBuf {
         self.program.with_file_name(match self.release {
             None => "detcdutl",
@@ -89,7 +90,7 @@ impl Server {
         })
     }
 
-    /// Whether it has the method `RangeStream`, which came with etcd 3.7.
+    /// Whether the server has the method `RangeStream`, which etcd 3.7 introduced.
     pub fn streams_ranges(&self) -> bool {
         self.release.is_none_or(|release| release.minor >= 7)
     }
@@ -100,7 +101,7 @@ impl Server {
 ///
 /// # Errors
 ///
-/// If a program cannot be run, or is neither etcd nor detcd.
+/// Fails if a program cannot be run, or is neither etcd nor detcd.
 pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, ServerError> {
     let mut servers: Vec<Server> =
         programs.iter().map(|program| Server::identify(program)).collect::<Result<_, _>>()?;
@@ -115,7 +116,7 @@ pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, ServerError> {
 ///
 /// # Errors
 ///
-/// If there are not that many.
+/// Fails if `N` is not the number of one of the servers, counted from 1.
 pub fn choose<'a>(servers: &'a [Server], launch: &Launch) -> Result<&'a Server, ServerError> {
     let number = launch.flag(SERVER).unwrap_or("1");
     let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
@@ -124,7 +125,8 @@ pub fn choose<'a>(servers: &'a [Server], launch: &Launch) -> Result<&'a Server, 
     })
 }
 
-/// Name and version, from what `--version` prints. detcd has its own where etcd has its commit.
+/// Extracts the name and version from the output of `--version`. detcd prints its own version in
+/// the line `Git SHA`.
 fn version_of(given: &str) -> Option<String> {
     let after = |prefix: &str| given.lines().find_map(|line| line.strip_prefix(prefix));
     let detcd = after("Git SHA: detcd-").map(|version| format!("detcd {version}"));

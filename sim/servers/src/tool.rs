@@ -14,7 +14,7 @@ const SWITCHES: [&str; 2] = ["mark-compacted", "skip-hash-check"];
 ///
 /// # Errors
 ///
-/// If the server's release lacks a flag.
+/// Fails if the server's tool lacks one of the flags.
 pub fn restore_arguments(
     server: &Server,
     file: &Path,
@@ -52,7 +52,7 @@ pub fn status_arguments(file: &Path) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// If it is not JSON.
+/// Fails if the output is not JSON.
 pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
     let printed: Value = serde_json::from_slice(stdout).map_err(|error| {
         ServerError::Unusable(format!("cannot parse the output of `snapshot status`: {error}"))

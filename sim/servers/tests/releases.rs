@@ -21,7 +21,7 @@ fn spelled(server: &Server, text: &str, is_translated: bool) -> String {
     }
 }
 
-/// A release, what a scenario says, and the arguments or the error.
+/// A release, the flags in a scenario, and the expected arguments or error.
 const SPELLINGS: &[(&str, &str, &str)] = &[
     ("3.4", "backend-bbolt-freelist-type=map", "--experimental-backend-bbolt-freelist-type=map"),
     ("3.4", "log-format=json", ", which lacks the flag --log-format"),

@@ -1,5 +1,5 @@
-//! Turns a command line and an environment into a member. It looks through a shell and through
-//! wrappers such as `ionice`, and runs none of them.
+//! Turns a command line and its environment into a member. It sees through shells and through
+//! wrappers such as `ionice` by parsing them, and runs no command.
 
 use detcd_config::flags::TABLE;
 use detcd_config::value::ValueKind;
@@ -45,7 +45,8 @@ fn is_for_etcd(name: &str) -> bool {
             || ["GOMAXPROCS", "GOGC", "GOMEMLIMIT", "GODEBUG"].contains(&name))
 }
 
-/// A command from the program on that its wrappers and assignments lead to.
+/// Strips leading variable assignments and wrappers such as `sudo` from a command, so that it
+/// begins with the actual program.
 pub fn unwrapped(words: &[String]) -> &[String] {
     let words = &words[words.iter().take_while(|word| assignment(word).is_some()).count()..];
     let is_wrapped = words.first().is_some_and(|first| WRAPPERS.contains(&program(first)));
@@ -57,7 +58,8 @@ pub fn unwrapped(words: &[String]) -> &[String] {
 }
 
 impl Reader<'_> {
-    /// The one member that a command starts. `line` is where it begins in `text`.
+    /// Reads the member that a command starts, and fails unless there is exactly one. `line` is the
+    /// line of `text` at which the command begins.
     pub(super) fn member(
         &mut self,
         text: &Text,
@@ -74,7 +76,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The members that a command starts, as far as reading it and its script tells.
+    /// Reads the members that a command starts, either directly or through a container or a script.
     pub(super) fn launch(
         &mut self,
         text: &Text,
@@ -112,7 +114,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The member that etcd is with these arguments.
+    /// Builds the member that etcd runs with these arguments and environment variables.
     fn server(
         &mut self,
         text: &Text,
@@ -135,7 +137,8 @@ impl Reader<'_> {
                 variables.iter().rfind(|variable| variable.value.contains(&flag.spelled()));
             flag.place = source.map_or(&flag.place, |variable| &variable.place).clone();
         }
-        // One that the command uses has done its work.
+        // Drop variables that only serve to be expanded in the command, and that etcd itself does
+        // not read.
         variables.retain(|variable| {
             set_by(&variable.name).is_some() || !is_referenced(&variable.name, &text.text)
         });
@@ -145,6 +148,7 @@ impl Reader<'_> {
         Ok(member)
     }
 
+    /// Records a guess for each variable that a command uses but no file sets.
     pub(super) fn note_unset(&mut self, place: &Place, names: Vec<String>) {
         for name in names {
             self.guess(
@@ -156,6 +160,8 @@ impl Reader<'_> {
         }
     }
 
+    /// Adds a flag or variable to a member. It withholds secrets, drops variables that are not for
+    /// etcd, and fails if etcd needs a value that only running a command could reveal.
     fn add(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
         let name = setting.name.clone();
         let place = &setting.place;
@@ -203,7 +209,8 @@ impl Reader<'_> {
         match member.given.iter_mut().find(|given| given.name == name) {
             Some(gates) if name == "feature-gates" => gates.value += &format!(",{}", setting.value),
             Some(earlier) => {
-                // An environment file is meant to override the defaults of its unit.
+                // An environment file is meant to override its unit's defaults, so that is no
+                // mistake.
                 let is_mistake = earlier.source == Source::Flag
                     || earlier.place.file == setting.place.file && earlier.value != setting.value;
                 let earlier = std::mem::replace(earlier, setting);
@@ -215,8 +222,8 @@ impl Reader<'_> {
     }
 }
 
-/// Reads arguments as Go's package `flag` does. Also returns the expansions that stand for flags
-/// and are not known.
+/// Parses arguments as Go's `flag` package does. It also returns the shell expansions of unknown
+/// value that stand in place of flags.
 fn flags(
     text: &Text,
     mut line: usize,
@@ -233,7 +240,8 @@ fn flags(
             continue;
         }
         let name = dashed.trim_start_matches('-');
-        // The launcher may have an option of the same name, as `docker run --name` has.
+        // Search for the flag together with its value, because the launcher may have an option of
+        // the same name, as in `docker run --name`.
         let with_next = format!("{word} {}", words.peek().map_or("", |next| next.as_str()));
         let given = if value.is_some() { word } else { &with_next };
         let place =

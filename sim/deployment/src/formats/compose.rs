@@ -12,7 +12,7 @@ use crate::container::{Container, Network, Volume};
 use crate::files::Text;
 use crate::{Launcher, LauncherKind, Member, Place, Remedy, Setting, Unreadable, for_each_string};
 
-/// The two ports of an item of `ports`, if they differ.
+/// The host port and the container port of an item of `ports`, or `None` if they are equal.
 fn published(port: &Value) -> Option<(String, String)> {
     let text = port
         .get("published")
@@ -134,7 +134,8 @@ impl Reader<'_> {
                 let place = text.find(&format!(" {name}:"), text.find("services", 1).line);
                 unset.retain(|name| !["PWD", "TZ"].contains(&&**name));
                 self.note_unset(&place, unset);
-                // Compose names the container, in its first version with underscores.
+                // Compose generates a container name, which the file may use as a host name.
+                // Version 1 joins its parts with underscores.
                 let generated = ["-", "_"].map(|gap| [&project, name, "1"].join(gap));
                 let used =
                     generated.into_iter().find(|candidate| service.to_string().contains(candidate));
@@ -150,6 +151,8 @@ impl Reader<'_> {
         Ok(members)
     }
 
+    /// Reads the member that a Compose service runs, if it runs one. `known` holds the variables
+    /// that the service can inherit.
     pub(super) fn service(
         &mut self,
         text: &Text,
@@ -211,7 +214,7 @@ impl Reader<'_> {
             let named = file["path"].as_str().map_or_else(|| plain(file), str::to_owned);
             let path =
                 text.path.parent().unwrap_or(Path::new("")).join(named.trim_start_matches("./"));
-            // An absolute path is one of the member's host, and not of this machine.
+            // An absolute path refers to the member's host, not to this machine.
             let path = match named.starts_with('/') {
                 true => self.files.find(&text.path, &named),
                 false => self.files.exists(&path).then_some(path),
@@ -237,7 +240,8 @@ impl Reader<'_> {
             }
         };
         for (name, value) in pairs {
-            // A variable that an anchor shares stands above the service.
+            // A variable that comes from a YAML anchor is written above the service, so search from
+            // the top too.
             let place = Some(text.find(&name, line))
                 .filter(|found| found.line != line)
                 .unwrap_or(text.find(&name, 1));

@@ -1,5 +1,5 @@
-//! Reads a command line of `docker run` or its relatives, as the Compose service that means the
-//! same.
+//! Translates a command line of `docker run`, `podman run` or `nerdctl run` into the equivalent
+//! Compose service.
 
 use serde_json::{Value, json};
 
@@ -22,7 +22,8 @@ const SWITCHES: [&str; 9] = [
     "tty",
 ];
 
-/// The service that a command line runs, if it runs one.
+/// Returns the Compose service that is equivalent to a command line, or `None` if the command runs
+/// no container.
 pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
@@ -82,7 +83,7 @@ fn mount(fields: &str) -> Value {
 }
 
 impl Reader<'_> {
-    /// The member that a service of [`service_of`] runs, if it runs one.
+    /// Reads the member in a service that [`service_of`] returned, if the service runs etcd.
     pub(super) fn container(
         &mut self,
         text: &Text,
@@ -97,7 +98,8 @@ impl Reader<'_> {
         let Some(mut member) = self.service(text, line, name, service, known)? else {
             return Ok(None);
         };
-        // A script may have one command for each of several hosts.
+        // One script may hold the commands for several hosts, so its containers need not share a
+        // machine.
         member.container.iter_mut().for_each(|container| container.is_colocated = false);
         member
             .addresses

@@ -1,4 +1,4 @@
-//! What pods, Compose services and `docker run` have in common.
+//! Helpers for reading containers, shared by pods, Compose services and `docker run`.
 
 use serde_json::Value;
 
@@ -12,7 +12,8 @@ const UNSIMULATED: [&str; 8] =
     ["cpus", "deploy", "mem_limit", "memory", "resources", "securityContext", "ulimits", "user"];
 
 impl Reader<'_> {
-    /// Notes what the sandbox lacks of a container. `pod` has the settings that it inherits.
+    /// Records guesses for the container's settings that are not simulated, and for an image that
+    /// is not a plain etcd image. `pod` holds the settings that the container inherits.
     pub(super) fn note_container(&mut self, text: &Text, container: &Value, pod: &Value) {
         let is_set = |key: &&str| !container[key].is_null() || !pod[key].is_null();
         self.note_unsimulated(
@@ -36,7 +37,7 @@ impl Reader<'_> {
     }
 }
 
-/// A scalar as a program gets it.
+/// Converts a YAML scalar to the string that a program would receive.
 pub fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -46,7 +47,7 @@ pub fn strings(value: &Value) -> impl Iterator<Item = String> {
     items(value).iter().map(plain)
 }
 
-/// The items of a list, or the one value that stands for it.
+/// The items of a list. A single value counts as a list of one item, and null as an empty list.
 pub fn items(value: &Value) -> &[Value] {
     match value {
         Value::Array(items) => items,
@@ -62,7 +63,7 @@ pub fn image(container: &Value) -> (&str, &str) {
     name.split_once(':').unwrap_or((name, ""))
 }
 
-/// Whether a container may run the server. Its command decides.
+/// Whether a container may run an etcd server, judged by its command and the name of its image.
 pub fn is_etcd(container: &Value) -> bool {
     let mut words = strings(&container["entrypoint"]).chain(strings(&container["command"]));
     let first = words.next().unwrap_or_default();
@@ -87,7 +88,8 @@ pub fn release(container: &Value) -> Option<String> {
     is_release.then(|| version.to_owned())
 }
 
-/// etcd's images start etcd unless the command names a program.
+/// Prepends `etcd` to a command that names no program, because that is the default of etcd's
+/// images.
 pub fn with_program(mut words: Vec<String>) -> Vec<String> {
     if words.first().is_none_or(|first| first.starts_with('-')) {
         words.insert(0, "etcd".to_owned());

@@ -25,7 +25,7 @@ use crate::{
     Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, secrets,
 };
 
-/// What stands for the name of a host, where a file leaves that to the host.
+/// The placeholder for the host's name, where a file uses a specifier such as systemd's `%H`.
 pub const THIS_HOST: &str = "this-host";
 
 /// How a member is configured if the user gives no file.
@@ -34,25 +34,29 @@ const DEFAULT: &str = "etcd --name=n1 --data-dir=/var/lib/etcd \
     --listen-client-urls=http://10.0.0.1:2379 --advertise-client-urls=http://10.0.0.1:2379 \
     --initial-cluster-state=existing --auto-compaction-retention=1h";
 
-/// The way in for any launcher, as sentences.
+/// The advice for a launcher that detsim cannot read: pass the state of the running process
+/// instead.
 pub const RUNNING: &str = "Pass the settings of a running etcd: on its host, save \
     `cat /proc/$(pidof -s etcd)/{cmdline,environ}` to a file, or save its log from its start.";
 
+/// The state that the readers of all formats share.
 pub struct Reader<'a> {
     files: &'a mut Files,
-    /// It gets the changes, guesses and problems.
+    /// Collects the changes, guesses and problems.
     found: &'a mut Deployment,
-    /// The files that ConfigMaps give the pod that is being read, by their paths in it.
+    /// The files that ConfigMaps provide to the pod that is being read, by their paths in the
+    /// container.
     mounted: BTreeMap<String, Text>,
 }
 
-/// The member of one unit or manifest, without its configuration file.
+/// Reads the member of one unit or manifest. It does not read etcd's configuration file.
 pub fn read_one(path: &Path, files: &mut Files) -> Result<Member, Unreadable> {
     let mut reader = Reader { files, found: &mut Deployment::default(), mounted: BTreeMap::new() };
     Ok(reader.launchers(&[path.to_owned()])?.swap_remove(0))
 }
 
-/// Reads the members in all files. A file that another one names is no member of its own.
+/// Reads the members in all files into `found`. A file that another file refers to, such as an
+/// environment file, does not count as a separate member.
 pub fn read_all(
     paths: &[PathBuf],
     files: &mut Files,
@@ -81,7 +85,8 @@ pub fn read_all(
     Ok(())
 }
 
-/// When a member loses its data directory, because of its path or of a command that removes it.
+/// Says when a member loses the directory of `flag`, because of its location or because its unit
+/// deletes it. Returns `None` if the directory is persistent.
 fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
     let data = member.get(flag)?;
     let is_hit =
@@ -96,12 +101,12 @@ fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
 }
 
 impl Reader<'_> {
-    /// The members that some files start. There is at least one.
+    /// Reads the members that these files start. On success, there is at least one.
     fn launchers(&mut self, paths: &[PathBuf]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
         let mut objects = Vec::new();
-        // A file that an earlier one has named, such as a drop-in or `.env`, has been read with
-        // that.
+        // Read units first, so that the drop-ins and environment files that they include are
+        // skipped below.
         let (first, rest): (Vec<_>, Vec<_>) = paths
             .iter()
             .partition(|path| path.extension().is_some_and(|extension| extension == "service"));
@@ -118,6 +123,7 @@ impl Reader<'_> {
         Ok([members, self.kubernetes(&objects)?].concat())
     }
 
+    /// Detects the format of a file that is not a Kubernetes manifest, and reads its members.
     fn members(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
         let lines = || {
             (1..)
@@ -156,7 +162,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A file of variables without its unit. It may also be one for a shell.
+    /// Reads an environment file that was given without its unit. It may use a shell's `export`.
     fn environment_file(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let plain =
             Text { text: text.text.replace("export ETCD", "ETCD"), path: text.path.clone() };
@@ -174,7 +180,7 @@ impl Reader<'_> {
         Ok(member)
     }
 
-    /// A Compose file, or etcd's configuration file.
+    /// Reads a Compose file or etcd's own configuration file.
     fn yaml(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
         let keys = map_of(text)?;
         if keys.contains_key("services") {
@@ -202,7 +208,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The file that a command in `owner` names, if it is found.
+    /// Reads the file that a command in `owner` refers to. Returns `None` if the file is not found.
     fn named_file(&mut self, owner: &Text, named: &str) -> Result<Option<Text>, Unreadable> {
         match self.mounted.get(named) {
             Some(text) => Ok(Some(text.clone())),
@@ -212,7 +218,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds what follows from all of a member's files together.
+    /// Completes a member after all of its files have been read: removes secrets, applies the
+    /// defaults of known images, and determines whether its data is persistent.
     fn finish(&mut self, member: &mut Member) -> Result<(), Unreadable> {
         let place = member.place.clone();
         let is_setting = |setting: &Setting| {
@@ -233,7 +240,7 @@ impl Reader<'_> {
                 what,
                 script::WITHOUT_SCRIPT,
             );
-            // The other variables are for those scripts.
+            // Variables that are not etcd's flags configure the image's scripts.
             member.given.retain(|setting| flags::is_flag(&setting.flag()));
             for (flag, value) in BITNAMI_DEFAULTS {
                 if member.setting(flag).is_none() {
@@ -284,7 +291,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Notes the settings of a launcher that were read, and that the sandbox does not act on.
+    /// Records a guess for the launcher's settings that the sandbox does not simulate.
     fn note_unsimulated<'a>(
         &mut self,
         place: &Place,
@@ -320,7 +327,7 @@ impl Reader<'_> {
     }
 }
 
-/// What the scripts of Bitnami's image set unless it is given.
+/// The defaults that the scripts of Bitnami's image apply.
 const BITNAMI_DEFAULTS: [(&str, &str); 3] = [
     ("data-dir", "/bitnami/etcd/data"),
     ("listen-client-urls", "http://0.0.0.0:2379"),
@@ -334,7 +341,7 @@ fn not_found(named: &str) -> String {
     format!("{named} was not found: put it beside this file, or below the directory of --root")
 }
 
-/// The file that a member sees at a path.
+/// Finds the local copy of the file that a member sees at the path `named`.
 pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     let owner = Path::new(&member.place.file);
     match member.container.as_ref().and_then(|container| container.source_of(named)) {

@@ -1,5 +1,5 @@
-//! Reads what a running etcd has got: its command line and environment from `/proc`, its line in
-//! the output of `ps`, or what it logs at its start.
+//! Reads the settings of a running etcd from one of three sources: its command line and environment
+//! in `/proc`, its line in the output of `ps`, or the log of its start.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{Member, Origin, Setting, Topic, Unreadable, initial_cluster};
 
 const STARTING: &str = "starting an etcd server";
 
-/// The fields of that line that are flags of the same name, with their values as a flag has them.
+/// The fields of etcd's `STARTING` log line whose names and values equal those of flags.
 const LOGGED: &str = "name data-dir wal-dir force-new-cluster snapshot-count pre-vote \
     initial-advertise-peer-urls listen-peer-urls advertise-client-urls listen-client-urls \
     listen-metrics-urls initial-cluster initial-cluster-state initial-cluster-token \
@@ -26,7 +26,8 @@ const LOGGED: &str = "name data-dir wal-dir force-new-cluster snapshot-count pre
 type Entry<'a> = (usize, &'a str, Value);
 
 impl Reader<'_> {
-    /// The member in such a file; `None` for any other file.
+    /// Reads the member from a copy of `/proc` files, the output of `ps`, or a log. Returns `None`
+    /// for a file of any other format.
     pub(super) fn running(&mut self, text: &Text) -> Result<Option<Member>, Unreadable> {
         let ps = Regex::new(r"(?m)^[^#\n]*(?:\d:\d\d|─ *\d+) +((?:\S*/)?etcd +-.*)")
             .expect("the pattern is a valid constant");
@@ -56,7 +57,8 @@ impl Reader<'_> {
         Ok(Some(Member { is_generated: true, ..member }))
     }
 
-    /// `cmdline` and `environ`, in any order, with their zero bytes or with newlines.
+    /// Reads the contents of `cmdline` and `environ`, in either order. The words may be separated
+    /// by zero bytes or by newlines.
     fn process(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let mut words = Vec::<String>::new();
         let mut variables = Vec::new();
@@ -85,7 +87,8 @@ impl Reader<'_> {
         self.member(text, 0, &words, variables)
     }
 
-    /// The last start in a log. Its lines may have a prefix, as in the journal.
+    /// Reads the settings of the last start in a log. Lines may have a prefix, as in systemd's
+    /// journal.
     fn log(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let entry = |(number, line)| Some((number, line, fields(line)?));
         let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
@@ -134,7 +137,8 @@ impl Reader<'_> {
         Ok(Member { release: settings["etcd-version"].as_str().map(str::to_owned), ..member })
     }
 
-    /// A member that has data logs no `initial-cluster`, but the IDs and URLs of its peers.
+    /// Reconstructs `initial-cluster` from the peers in the log. A member that already has data
+    /// does not log that flag, but it logs the IDs and URLs of its peers.
     fn recover_peers(&mut self, member: &mut Member, entries: &[Entry<'_>]) {
         let mut peers = BTreeMap::new();
         for (.., fields) in entries {
@@ -174,7 +178,7 @@ fn fields(line: &str) -> Option<Value> {
     serde_json::from_str(line.get(line.find('{')?..=line.rfind('}')?)?).ok()
 }
 
-/// The command line that gives the settings in a log.
+/// Builds a command line that is equivalent to the settings in a log.
 fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     let value = |name: &str| Vec::from_iter(strings(&settings[name])).join(",");
     let nanos = |name: &str| parse_duration(&value(name)).ok().filter(|nanos| *nanos > 0);

@@ -1,5 +1,5 @@
-//! Finds the commands of a shell script that start etcd, and follows the script's variables to
-//! them.
+//! Finds the commands that start etcd in a shell script, and tracks the values of the variables
+//! that they use.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use super::{RUNNING, Reader, docker};
 use crate::files::Text;
 use crate::{Member, Setting, Topic, Unreadable};
 
-/// What settles a guess about what a script does.
+/// The advice that accompanies a guess about what a script does.
 pub const WITHOUT_SCRIPT: &str =
     "To test etcd without the script, pass the command line and environment of a running etcd.";
 
-/// Scripts that read each other more deeply are taken to do so in a circle.
+/// Scripts that source each other more deeply than this are assumed to form a cycle.
 const DEPTH_MAX: usize = 4;
 
 /// The variables of a shell.
@@ -27,7 +27,7 @@ struct Scope {
 }
 
 impl Scope {
-    /// Performs a command that only assigns or exports. Returns whether it is one.
+    /// Applies a command if it only assigns or exports variables, and returns whether it did.
     fn assign(&mut self, text: &Text, line: usize, command: &Command, words: &[String]) -> bool {
         let exports = words.first().is_some_and(|word| word == "export");
         let is_declared =
@@ -93,7 +93,8 @@ pub fn manages_members(script: &str) -> bool {
 }
 
 impl Reader<'_> {
-    /// The members that a script starts. It lies in `text`, at or after `line`.
+    /// Reads the members that `script` starts. The script is part of `text`, and begins at or after
+    /// `line`.
     pub(super) fn script(
         &mut self,
         text: &Text,
@@ -109,7 +110,8 @@ impl Reader<'_> {
         if starts.iter().any(|start| !start.is_conditional) {
             starts.retain(|start| !start.is_conditional);
         } else {
-            // The branch that creates a cluster says most about it.
+            // Of several branches, prefer the one that creates a new cluster, because it has the
+            // most settings.
             let creates = |start: &Start| {
                 (!start.words.iter().any(|word| word.ends_with("existing")), start.words.len())
             };
@@ -128,6 +130,7 @@ impl Reader<'_> {
         Ok(members)
     }
 
+    /// Goes through a script's commands, updates `scope`, and returns the commands that start etcd.
     fn follow(
         &mut self,
         text: &Text,
@@ -136,7 +139,8 @@ impl Reader<'_> {
         scope: &mut Scope,
         depth: usize,
     ) -> Result<Vec<Start>, Unreadable> {
-        // A script within YAML begins below its container.
+        // A script that is embedded in YAML begins somewhere after `line`, so search for its first
+        // line.
         let first = script
             .lines()
             .next()

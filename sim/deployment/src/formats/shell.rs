@@ -1,17 +1,18 @@
-//! Splits a shell script into commands and words, and runs nothing. What only running it could tell
-//! is marked as unknown, and stays so through all expansions.
+//! Splits a shell script into commands and words without running it. A value that only running the
+//! script could reveal is marked as unknown, and the mark survives all further expansions.
 
 use super::variables::{assignment, lookup, split_name};
 use crate::Setting;
 
-/// It stands before and after the text of an expansion whose value is not known.
+/// This character encloses the source text of an expansion whose value is not known.
 const UNKNOWN: char = '\u{1}';
 
-/// The variable that holds the host's address, if that is known.
+/// The name of the pseudo-variable that holds the host's address, if that is known.
 pub const ADDRESS: &str = "hostname -i";
-/// The one that holds its fully qualified name.
+/// The name of the pseudo-variable that holds the host's fully qualified name.
 pub const FULL_NAME: &str = "hostname -f";
 
+/// Marks a text as an unknown value. Spaces become no-break spaces, so that it stays one word.
 pub fn unknown(what: &str) -> String {
     format!("{UNKNOWN}{}{UNKNOWN}", what.replace(char::is_whitespace, "\u{a0}"))
 }
@@ -23,14 +24,15 @@ pub fn unknown_in(word: &str) -> Option<&str> {
 
 /// A simple command.
 pub struct Command {
-    /// How many lines precede it.
+    /// The number of lines of the script before this command.
     pub offset: usize,
     pub text: String,
-    /// It is in a branch, a loop or a function.
+    /// Whether the command is inside a branch, a loop or a function, and so may not run.
     pub is_conditional: bool,
 }
 
-/// The length of the quotation, expansion, escape or single character with which a text begins.
+/// The length in bytes of the first lexical unit of a text: a quoted string, an expansion, an
+/// escape sequence, or a single character.
 fn unit(text: &str) -> usize {
     let nested = |from: usize, close: char| {
         let mut at = from;
@@ -63,8 +65,8 @@ fn units(mut text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The text up to the next operator or comment, that operator, and the rest after any
-/// here-document.
+/// Splits off the first command. Returns its text, the operator or comment that ends it, and the
+/// rest of the script. The body of a here-document is skipped.
 fn split(text: &str) -> (&str, &str, &str) {
     let mut at = 0;
     let is_end = |at: usize| {
@@ -86,6 +88,7 @@ fn split(text: &str) -> (&str, &str, &str) {
     (command, operator.trim(), rest)
 }
 
+/// Splits a script into simple commands, and strips keywords such as `if` and `then`.
 pub fn commands(script: &str) -> Vec<Command> {
     let mut all = Vec::new();
     let mut rest = script;
@@ -127,9 +130,9 @@ pub fn commands(script: &str) -> Vec<Command> {
     all
 }
 
-/// The words of a simple command, without its redirections.
+/// Expands a simple command and splits it into words. Redirections are dropped.
 pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
-    // An empty word in quotes is a word too.
+    // `None` is a word that has not begun. It differs from the empty word that `""` yields.
     let mut words: Vec<Option<String>> = vec![None];
     let command = command.replace(" 2>", " >").replace(" 1>", " >");
     for unit in units(&command).take_while(|unit| !["<", ">"].contains(unit)) {
@@ -169,7 +172,7 @@ fn expand(unit: &str, variables: &[Setting]) -> String {
         [b'(', ..] => None,
         _ => Some(unit.to_owned()),
     };
-    // The arguments of a command may be secret.
+    // Keep only the name of an unknown command, because its arguments may be secret.
     value.unwrap_or_else(|| {
         unknown(&unit.split_once(' ').map_or(unit.to_owned(), |(first, _)| format!("{first} ...")))
     })
@@ -179,7 +182,7 @@ fn expand_all(text: &str, variables: &[Setting]) -> String {
     units(text).map(|unit| expand(unit, variables)).collect()
 }
 
-/// What a command prints, if it only asks for something that is known.
+/// The output of a command substitution, for the few commands whose output is known.
 fn output(command: &str, variables: &[Setting]) -> Option<String> {
     match command.trim() {
         "hostname" | "hostname -s" => lookup(variables, "HOSTNAME"),
@@ -189,7 +192,8 @@ fn output(command: &str, variables: &[Setting]) -> Option<String> {
     }
 }
 
-/// Source: POSIX.1-2017, Shell Command Language, section 2.6.2.
+/// Expands the inside of `${...}`, or returns `None` if the result is not known. Source:
+/// POSIX.1-2017, Shell Command Language, section 2.6.2.
 fn parameter(text: &str, variables: &[Setting]) -> Option<String> {
     let (name, rest) = split_name(text);
     let value = lookup(variables, name).or_else(|| (name == "PWD").then(|| ".".to_owned()));

@@ -3,7 +3,7 @@
 use crate::files::Text;
 use crate::{Setting, Unreadable};
 
-/// The value of the last variable with a name.
+/// The value of the last variable with this name.
 pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
     variables.iter().rfind(|variable| variable.name == name).map(|variable| variable.value.clone())
 }
@@ -60,7 +60,7 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
     Ok(variables)
 }
 
-/// Which references a text can have.
+/// The syntax of references to variables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
     /// `${NAME}`.
@@ -71,7 +71,8 @@ pub enum Syntax {
     Kubernetes,
 }
 
-/// Replaces references by values, and `$$` by `$`. Adds the names that have no value to `unset`.
+/// Expands references to variables, and replaces `$$` with `$`. Appends the names that have no
+/// value to `unset`.
 pub fn expand(
     text: &str,
     syntax: Syntax,

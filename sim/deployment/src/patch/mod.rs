@@ -1,5 +1,5 @@
-//! Makes edits in the texts of the user's files, and reads the result again. The files themselves
-//! are never written.
+//! Applies edits to in-memory copies of the user's files, and reads the result again. The files
+//! themselves are never written.
 
 mod spans;
 
@@ -14,14 +14,15 @@ use self::spans::{Span, Splice, line_start};
 use crate::{Deployment, Edit, LauncherKind, Member, Setting, Source, url};
 
 impl Deployment {
-    /// The edits that give a flag of all members a value, or remove it if that is empty.
+    /// The edits that set a flag to `value` for all members. An empty value removes the flag.
     pub fn set(&self, flag: &str, value: &str) -> Vec<Edit> {
         let differs = |member: &&Member| !member.has(flag, value);
         self.understood.iter().filter(differs).map(|member| member.edit(flag, value)).collect()
     }
 
-    /// The deployment that the files describe after some edits. Those that could not be made in the
-    /// files are added to `by_hand`, and settings among them are changed all the same.
+    /// Returns the deployment that the files describe after these edits. An edit that cannot be
+    /// made in the files is added to `by_hand`. If it changes a setting, the members still get that
+    /// change.
     #[must_use]
     pub fn patched(&self, edits: &[Edit]) -> Deployment {
         let mut made = edits.to_vec();
@@ -38,13 +39,15 @@ impl Deployment {
                 for member in read.members.iter_mut().chain(&mut read.understood) {
                     by_hand.iter().for_each(|edit| member.apply(edit));
                 }
-                // A patch makes nothing less known.
+                // Keep the original guesses, because a patch adds no new uncertainty.
                 return Deployment { by_hand, guesses: self.guesses.clone(), ..read };
             }
             by_hand.extend(failed);
         }
     }
 
+    /// Whether an edit of a setting has taken effect. Other edits cannot be verified, and count as
+    /// done.
     fn has(&self, edit: &Edit) -> bool {
         if let Edit::Remove(removed) = edit {
             let is_same = |given: &Setting| {
@@ -59,7 +62,8 @@ impl Deployment {
         self.understood.iter().filter(is_meant).any(|candidate| candidate.has(flag, value))
     }
 
-    /// The texts with some edits, and the edits whose places were not found.
+    /// Applies edits to the texts of the files. Returns the new texts, and the edits whose places
+    /// were not found.
     fn splice(&self, edits: &[Edit]) -> (BTreeMap<String, String>, Vec<Edit>) {
         let mut splices = Vec::new();
         let mut missed = Vec::new();
@@ -69,7 +73,7 @@ impl Deployment {
                 Edit::Set { member, flag, value } => {
                     let own =
                         |candidate: &&Member| candidate.name() == *member && !candidate.is_derived;
-                    // The members of a pattern or a StatefulSet share their text.
+                    // The replicas of a StatefulSet share one text, so edit each place only once.
                     let member = self
                         .understood
                         .iter()
@@ -106,6 +110,8 @@ impl Deployment {
         Span::find(self.texts.get(file).filter(|_| !is_generated)?, setting)
     }
 
+    /// Finds the file and the splice that set or remove a flag. A new flag is written next to an
+    /// existing setting that `all` the edits leave in place.
     fn splice_flag(
         &self,
         member: &Member,
@@ -130,7 +136,8 @@ impl Deployment {
                 && setting.flag() != CONFIG_FILE
                 && !setting.name.contains('.')
         };
-        // A unit may be the vendor's, and its environment file is the operator's.
+        // Prefer the environment file to the unit, because the unit may belong to a vendor's
+        // package.
         written
             .sort_by_key(|setting| (setting.place.file != member.place.file, setting.place.line));
         let mut neighbours = written.iter().rev().filter(stays);
@@ -161,8 +168,9 @@ impl Deployment {
         Some((place.file.clone(), splice))
     }
 
-    /// The unified diff to the files of `after`, and the directory in which `patch -p1` applies it;
-    /// `None` if no file differs. It has no lines of context, since those might hold secrets.
+    /// Returns the directory in which `patch -p1` must run, and the unified diff from this
+    /// deployment's files to those of `after`. Returns `None` if no file differs. The diff has no
+    /// context lines, because they might contain secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
             let new = after.texts.get(file).filter(|new| *new != old)?;
@@ -188,7 +196,7 @@ impl Deployment {
 }
 
 impl Member {
-    /// Whether a flag has this value. An empty one stands for a flag that is not set.
+    /// Whether a flag has this value. An empty value means that the flag is not set.
     fn has(&self, flag: &str, value: &str) -> bool {
         match value {
             "" => self.setting(flag).is_none(),
@@ -196,12 +204,12 @@ impl Member {
         }
     }
 
-    /// The edit that gives a flag a value, or removes it if that is empty.
+    /// The edit that sets a flag of this member. An empty value removes the flag.
     pub fn edit(&self, flag: &str, value: &str) -> Edit {
         Edit::Set { member: self.name(), flag: flag.to_owned(), value: value.to_owned() }
     }
 
-    /// Makes an edit of settings, without any file.
+    /// Applies an edit to the member's settings without changing any file's text.
     pub fn apply(&mut self, edit: &Edit) {
         match edit {
             Edit::Set { member, .. } if *member != self.name() => {}
@@ -219,8 +227,8 @@ impl Member {
 }
 
 impl Edit {
-    /// What it does to a deployment, as a sentence that begins with its place or member; `None` for
-    /// a derived member.
+    /// Describes the edit as an instruction, with its place in the files. Returns `None` for a flag
+    /// of a derived member, which has no file.
     pub fn words(&self, deployment: &Deployment) -> Option<Located> {
         Some(match self {
             Edit::Set { member, flag, value } => {

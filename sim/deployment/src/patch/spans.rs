@@ -1,5 +1,5 @@
-//! Finds a setting in the text of a file, and writes changes in the manner of their neighbours.
-//! Working on the text keeps comments and layout, and serves all formats alike.
+//! Finds a setting in the text of a file, and writes changes in the same style as the neighbouring
+//! settings. Editing the text directly preserves comments and layout, and works for all formats.
 
 use std::ops::Range;
 
@@ -8,10 +8,10 @@ use regex_lite::{Regex, escape};
 use crate::member::typed;
 use crate::{Setting, Source};
 
-/// Bytes of a text, and what replaces them.
+/// A byte range of a text, and its replacement.
 pub type Splice = (Range<usize>, String);
 
-/// What may precede a setting that has its line to itself.
+/// The prefixes that may precede a setting that is alone on its line.
 const LEADS: [&str; 7] = ["", "-", "export", "-e", "--env", "Environment=", "- {"];
 
 /// The offset at which a line begins.
@@ -19,18 +19,19 @@ pub fn line_start(text: &str, line: usize) -> usize {
     text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum()
 }
 
-/// Where a setting is written.
+/// The byte ranges at which a setting is written in a text.
 pub struct Span<'a> {
     text: &'a str,
     source: Source,
-    /// All of it, with its quotes.
+    /// The whole setting, including any quotes around it.
     whole: Range<usize>,
     name: Range<usize>,
-    /// With its own quotes.
+    /// The value, including its own quotes.
     value: Range<usize>,
 }
 
 impl<'a> Span<'a> {
+    /// Finds a setting on the line that its place names, in any of the notations of its source.
     pub fn find(text: &'a str, setting: &Setting) -> Option<Span<'a>> {
         let name = escape(setting.name.rsplit('.').next()?);
         let value =
@@ -73,17 +74,17 @@ impl<'a> Span<'a> {
         Some(Span { text, source: setting.source, whole, name, value })
     }
 
-    /// What stands between its name and its value.
+    /// The text between the setting's name and its value.
     fn gap(&self) -> &str {
         &self.text[self.name.end..self.value.start]
     }
 
-    /// What precedes it on its line.
+    /// The text before the setting on its line.
     fn lead(&self) -> &str {
         self.text[..self.whole.start].rsplit('\n').next().unwrap_or_default()
     }
 
-    /// What joins the line above to its own: ` \`, a comma, or nothing.
+    /// The separator at the end of the previous line: ` \`, a comma, or nothing.
     fn continuation(&self) -> &'static str {
         let above = self.text[..self.whole.start - self.lead().len()].trim_end();
         match above.chars().next_back() {
@@ -94,6 +95,7 @@ impl<'a> Span<'a> {
         }
     }
 
+    /// Formats a value with the same quoting as this setting's value.
     fn spell(&self, flag: &str, value: &str) -> String {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
@@ -106,12 +108,12 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// Gives it another value.
+    /// The splice that replaces the setting's value.
     pub fn set(&self, flag: &str, value: &str) -> Splice {
         (self.value.clone(), self.spell(flag, value))
     }
 
-    /// Writes another setting before it.
+    /// The splice that inserts another setting before this one, in the same notation.
     pub fn add(&self, flag: &str, value: &str) -> Splice {
         let before = &self.text[self.whole.start..self.name.start];
         let after = &self.text[self.value.end..self.whole.end];
@@ -133,6 +135,7 @@ impl<'a> Span<'a> {
         (self.whole.start..self.whole.start, item + &separator)
     }
 
+    /// The splice that removes the setting, and its whole line if nothing else is on it.
     pub fn remove(&self) -> Splice {
         let rest = self.text[self.whole.end..].split_inclusive('\n').next().unwrap_or_default();
         let first = self.whole.start - self.lead().len();

@@ -1,4 +1,4 @@
-//! StatefulSets, scripts, and what a running etcd has got.
+//! Tests of reading StatefulSets, scripts, and the settings of a running etcd.
 
 use super::{assert_has, of_files, of_fixture, text_of};
 

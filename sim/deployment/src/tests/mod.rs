@@ -22,7 +22,8 @@ fn text_of(name: &str) -> String {
     std::fs::read_to_string(fixture(name)).unwrap()
 }
 
-/// The changes and the statements, which must parse; or the error.
+/// Describes a deployment as text: its changes, problems, guesses and statements, or else the
+/// error. Panics if the statements do not parse.
 fn printed(request: &Request) -> String {
     let deployment = match Deployment::read(request) {
         Ok(deployment) => deployment,
@@ -47,7 +48,8 @@ fn of_fixture(name: &str) -> String {
     printed(&Request { files: vec![fixture(name)], now_s: NOW_S, ..Request::default() })
 }
 
-/// The same for files in a directory of their own, of which the first `members` are passed.
+/// Writes files into a new directory, and describes the deployment that the first `members` of them
+/// define.
 fn of_files(members: usize, files: &[(&str, &str)]) -> String {
     with_files(members, files, printed)
 }

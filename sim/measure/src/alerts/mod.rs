@@ -1,4 +1,4 @@
-//! Says which of the alerts in etcd's monitoring mixin a run would have raised.
+//! Determines which alerts of etcd's monitoring mixin a run would have raised.
 //!
 //! The names, thresholds and waiting times are those of `contrib/mixin` in etcd's repository. Its
 //! alert on the database's growth is left out, because it needs four hours of history.
@@ -15,19 +15,19 @@ pub use self::series::{STEP_SECONDS, Series};
 /// An alert that fires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Fired {
-    /// Its name in the mixin.
+    /// The alert's name in the mixin.
     pub name: &'static str,
-    /// When it first fires, in seconds since the run began.
+    /// The time at which the alert first fires, in seconds since the run began.
     pub at_seconds: u64,
 }
 
 struct Alert {
     name: &'static str,
-    /// How long its condition must hold before it fires.
+    /// How long the condition must hold before the alert fires.
     minutes: usize,
-    /// Its condition in PromQL, for the members of one cluster.
+    /// The condition in PromQL, for the members of one cluster.
     query: &'static str,
-    /// The same condition, at a step of the series.
+    /// Evaluates the same condition at one sample of the series.
     holds: fn(&Series, usize) -> bool,
 }
 
@@ -171,7 +171,7 @@ fn failed_calls(series: &Series, at: usize) -> f64 {
     calls.values().map(|(failed, all)| failed / all).fold(0.0, f64::max)
 }
 
-/// Each alert once, at its earliest time, and in the order of those times.
+/// Keeps only the earliest firing of each alert, and sorts the result by time.
 fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
     fired.sort_by_key(|alert| (alert.name, alert.at_seconds));
     fired.dedup_by_key(|alert| alert.name);
@@ -179,7 +179,7 @@ fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
     fired
 }
 
-/// The alerts that fire.
+/// Returns the alerts that fire, in the order of their first firing.
 pub fn evaluate(series: &Series) -> Vec<Fired> {
     let first_firing = |alert: &Alert| {
         let needed = alert.minutes * 60 / STEP_SECONDS;
@@ -196,10 +196,10 @@ pub fn evaluate(series: &Series) -> Vec<Fired> {
     earliest(ALERTS.iter().filter_map(first_firing).collect())
 }
 
-/// The name under which `promtool` must find [`promtool_rules`], beside [`promtool_test`].
+/// The file name under which [`promtool_test`] refers to the output of [`promtool_rules`].
 pub const RULES_FILE: &str = "rules.yml";
 
-/// The alerts as a rule file of Prometheus. JSON is a subset of its YAML.
+/// Renders the alerts as a Prometheus rule file. The text is JSON, which is also valid YAML.
 pub fn promtool_rules() -> String {
     let calls = |codes: &str| {
         format!(
@@ -217,8 +217,8 @@ pub fn promtool_rules() -> String {
     json!({"groups": [{"name": "etcd", "rules": Vec::from_iter(rules)}]}).to_string()
 }
 
-/// A file for `promtool test rules`. It expects that no alert fires, so promtool lists those that
-/// do.
+/// Renders a test file for `promtool test rules`. The test expects no alert, so promtool's failure
+/// message lists the alerts that fire.
 pub fn promtool_test(series: &Series) -> String {
     let step = format!("{STEP_SECONDS}s");
     let all = format!("{}s", series.steps() * STEP_SECONDS);
@@ -230,7 +230,8 @@ pub fn promtool_test(series: &Series) -> String {
     json!({"rule_files": [RULES_FILE], "evaluation_interval": step, "tests": [test]}).to_string()
 }
 
-/// The alerts in what `promtool test rules` has printed; `None` if it has not evaluated the test.
+/// Reads the alerts from the output of `promtool test rules`. Returns `None` if promtool did not
+/// evaluate the test.
 pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
     let Some((_, got)) = printed.split_once("got:") else {
         return printed.contains("SUCCESS").then(Vec::new);

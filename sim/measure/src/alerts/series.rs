@@ -1,8 +1,8 @@
 //! Turns the scrapes of a run into the time series that Prometheus would have stored.
 //!
-//! An alert waits for minutes, and a run lasts for seconds. So the series go on for half an hour as
-//! the run has ended: members stay up or down, gauges keep their values, and each counter grows as
-//! it did in a typical second of the run's second half.
+//! An alert waits for minutes before it fires, but a run lasts only seconds. The series are
+//! therefore extrapolated for 35 minutes from the run's final state. Members stay up or down,
+//! gauges keep their values, and each counter grows at its median rate of the run's second half.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,12 @@ use detsim_record::{Body, Call, History, Metrics, split_series};
 
 /// The time between two samples.
 pub const STEP_SECONDS: usize = 15;
-/// For how long the series go on after the run.
+/// How far the series are extrapolated beyond the run.
 const LATER_SECONDS: usize = 35 * 60;
 const SECOND: u64 = 1_000_000_000;
 
-/// A member probes each peer only twice a minute, so no typical second shows this histogram.
+/// A member probes each peer only twice a minute, so this histogram's median rate of growth would
+/// be zero. `growth` treats it specially.
 pub(super) const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds_bucket";
 
 /// The counters and gauges that alerts read.
@@ -29,16 +30,17 @@ const READ: [&str; 8] = [
     "grpc_server_handled_total",
 ];
 
-/// Names one series.
+/// Identifies one time series.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub member: usize,
-    /// As `Metrics` has it: `grpc_server_handled_total{grpc_code=OK}`.
+    /// The metric with its labels, in the form that `Metrics` uses:
+    /// `grpc_server_handled_total{grpc_code=OK}`.
     text: String,
 }
 
 impl Name {
-    /// The value of a label; empty if it has none.
+    /// The value of a label, or an empty string if the series lacks that label.
     pub fn label(&self, label: &str) -> &str {
         let mut labels = split_series(&self.text).1.filter_map(|pair| pair.split_once('='));
         labels.find(|(name, _)| *name == label).map_or("", |(_, value)| value)
@@ -48,12 +50,12 @@ impl Name {
 /// The series of all members. A sample is `None` while its member cannot be scraped.
 #[derive(Clone, Debug, Default)]
 pub struct Series {
-    /// When the first sample is, in seconds since the run began.
+    /// The time of the first sample, in seconds since the run began.
     pub(super) begins_seconds: u64,
     all: Vec<(Name, Vec<Option<f64>>)>,
 }
 
-/// When a scrape began, in nanoseconds, and its page if it succeeded.
+/// The start of a scrape in nanoseconds, and the metrics if it succeeded.
 type Scrape<'a> = (u64, Option<&'a Metrics>);
 
 fn value(metrics: &Metrics, series: &str) -> f64 {
@@ -62,7 +64,7 @@ fn value(metrics: &Metrics, series: &str) -> f64 {
     tables.iter().find_map(|table| table.get(series)).map_or(0.0, |sample| *sample as f64)
 }
 
-/// By how much a series goes on growing in each second after its last scrape.
+/// The amount by which a series grows in each second after its last scrape.
 fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
     if last.gauges.contains_key(series) {
         return 0.0;
@@ -79,7 +81,8 @@ fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
 }
 
 impl Series {
-    /// From the scrapes of `/metrics` in a history; `None` if none has succeeded.
+    /// Builds the series from the scrapes of `/metrics` in a history. Returns `None` if no scrape
+    /// succeeded.
     pub fn of(history: &History) -> Option<Series> {
         let mut members: BTreeMap<usize, Vec<Scrape<'_>>> = BTreeMap::new();
         for operation in &history.operations {
@@ -139,7 +142,7 @@ impl Series {
         self.named(metric).filter_map(move |(_, samples)| samples[at])
     }
 
-    /// By how much each series of a counter has grown in the minutes before a step.
+    /// The increase of each series of a counter during the `minutes` before the sample `at`.
     pub(super) fn increases(
         &self,
         metric: &str,
@@ -149,7 +152,7 @@ impl Series {
         self.named(metric).map(move |(name, samples)| {
             let window =
                 samples[at.saturating_sub(minutes * 60 / STEP_SECONDS)..=at].iter().flatten();
-            // A counter that falls has begun again at zero.
+            // A counter that decreases was reset to zero by a restart.
             let grown = |(before, after): (&f64, &f64)| {
                 if after < before { *after } else { after - before }
             };
@@ -183,7 +186,7 @@ impl Series {
         histograms.into_values().filter_map(p99).fold(0.0, f64::max)
     }
 
-    /// Each series with its samples, as a unit test of `promtool` writes them.
+    /// Formats each series and its samples for the input of a `promtool` unit test.
     pub(super) fn for_promtool(&self) -> impl Iterator<Item = (String, String)> {
         self.all.iter().map(|(name, samples)| {
             let (metric, labels) = split_series(&name.text);

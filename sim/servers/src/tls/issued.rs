@@ -1,5 +1,5 @@
-//! Creates the certificates that a scenario describes, and the sessions of clients that use them.
-//! Equal descriptions give equal bytes.
+//! Creates the certificates that a scenario describes, and the TLS sessions of clients that use
+//! them. The same description always yields the same bytes.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -21,11 +21,12 @@ use time::OffsetDateTime;
 use super::session::{Session, key, provider};
 use super::trust::AcceptAnyCertificate;
 
-/// A certificate and its private key as PEM, for a run that began at this Unix time in seconds.
+/// Returns a certificate and its private key as PEM. `began_s` is the start of the run as a Unix
+/// time in seconds, from which the validity is counted.
 ///
 /// # Panics
 ///
-/// If a name is not ASCII.
+/// Panics if a name is not ASCII.
 pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
     let encode = || -> Result<(String, String), Box<dyn Error>> {
         let subject = parameters(certificate, began_s)?;
@@ -60,12 +61,12 @@ fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<d
     Ok(parameters)
 }
 
-/// What a scenario has given its clients, as PEM.
+/// The TLS credentials that a scenario has given its clients, as PEM.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// The certificate that they present, and its key.
+    /// The certificate that clients present, and its key.
     pub identity: Option<(String, String)>,
-    /// The authorities that they trust. Without any, they accept every certificate.
+    /// The authorities that clients trust. If this is empty, they accept every certificate.
     pub trusted: String,
 }
 

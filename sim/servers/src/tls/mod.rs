@@ -11,14 +11,15 @@ pub use session::{Session, Tls};
 /// Why a world with TLS lacks the capability `http`.
 pub const NO_HTTP: &str = "with TLS, its clients negotiate HTTP/2";
 
-/// How a client reaches a cluster that it has not started. The names are those of etcdctl's flags.
+/// The TLS settings for connecting to a cluster that detsim did not start. The fields are named
+/// after etcdctl's flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The authorities that it trusts, as PEM; by default, those of the system.
+    /// The PEM file of trusted authorities. The default is the system's trust store.
     pub cacert: Option<std::path::PathBuf>,
-    /// Its certificate and its key, as PEM, if it presents one.
+    /// The PEM files of the client's certificate and key, if it presents a certificate.
     pub identity: Option<(std::path::PathBuf, std::path::PathBuf)>,
-    /// It accepts any certificate.
+    /// Whether the client accepts any server certificate.
     pub insecure_skip_tls_verify: bool,
 }
 
@@ -26,8 +27,8 @@ const AUTHORITY: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
 
-/// The flags with which a member requires certificates on both ports, if it finds [`Tls::files`] in
-/// this directory.
+/// The flags that make a member require certificates from clients and peers. `directory` must
+/// contain the files of [`Tls::files`].
 pub fn flags(directory: &std::path::Path) -> [(&'static str, String); 8] {
     let file = |name| directory.join(name).display().to_string();
     [

@@ -26,12 +26,13 @@ use rustls::{ClientConfig, ClientConnection, NamedGroup, PeerMisbehaved, RootCer
 
 use super::{AUTHORITY, CERTIFICATE, KEY};
 
-/// The certificate names this many simulated hosts.
+/// The shared certificate is valid for the addresses of this many simulated hosts.
 const HOSTS: usize = 64;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// One certificate for all members and clients. It has no common name, so it logs nobody in.
+/// One certificate for all members and clients. It has no common name, so etcd does not
+/// authenticate a user by it.
 #[derive(Debug)]
 pub struct Tls {
     files: Vec<(&'static str, String)>,
@@ -60,7 +61,7 @@ pub(super) fn key(seed: &[u8; 32]) -> Result<KeyPair, Box<dyn std::error::Error>
     Ok(Ed25519KeyPair::from_seed_unchecked(seed)?.to_pkcs8v1()?.as_ref().try_into()?)
 }
 
-/// Stands in for the client's random numbers and its ephemeral keys.
+/// Replaces the client's random numbers and ephemeral keys with constants.
 #[derive(Debug)]
 struct Fixed;
 
@@ -103,7 +104,7 @@ impl ActiveKeyExchange for Exchange {
 }
 
 impl Tls {
-    /// The authority.
+    /// The shared certificate and client configuration, which are generated on first use.
     pub fn get() -> &'static Tls {
         static TLS: LazyLock<Tls> =
             LazyLock::new(|| Tls::generate().expect("the inputs are valid constants"));
@@ -138,11 +139,12 @@ impl Tls {
         Ok(Tls { files: files.into(), config: Arc::new(config) })
     }
 
-    /// A client with the user's certificates and real random numbers. It has no `files`.
+    /// A client configuration with the user's certificates and real random numbers. Its `files` are
+    /// empty.
     ///
     /// # Errors
     ///
-    /// If a file cannot be read or used.
+    /// Fails if a file cannot be read, or holds no valid certificate or key.
     pub fn of_client(files: &super::ClientFiles) -> Result<Tls, String> {
         Ok(Tls { files: Vec::new(), config: Arc::new(super::trust::config(files)?) })
     }
@@ -157,21 +159,22 @@ impl Tls {
         self.session_with(&LOOPBACK.to_string())
     }
 
-    /// The same, with a server of this name or address.
+    /// Like [`Tls::session`], for a server with this name or address.
     pub fn session_with(&self, host: &str) -> Session {
         Session::new(Arc::clone(&self.config), host)
     }
 }
 
 impl Connector for Tls {
-    /// All members have the same certificate, so the server makes no difference.
+    /// All members have the same certificate, so the host is ignored.
     fn connect(&self, _host: &str, _now: Duration, _protocol: &str) -> Box<dyn Encryption> {
         Box::new(self.session())
     }
 }
 
 impl Session {
-    /// A session with a server. No certificate has a name that is malformed.
+    /// Creates a session with `host`. A malformed name is replaced by `0.0.0.0`, so that verifying
+    /// the certificate fails.
     pub(super) fn new(config: Arc<ClientConfig>, host: &str) -> Session {
         let name = ServerName::try_from(host.to_owned());
         let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());

@@ -49,7 +49,8 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
     Ok(config)
 }
 
-/// Accepts any certificate whose key the server has, for `--insecure-skip-tls-verify`.
+/// Accepts any certificate, provided that the server has its key. This implements
+/// `--insecure-skip-tls-verify`.
 #[derive(Debug)]
 pub(super) struct AcceptAnyCertificate(pub WebPkiSupportedAlgorithms);
 

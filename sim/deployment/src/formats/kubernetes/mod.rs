@@ -20,7 +20,7 @@ use crate::{LauncherKind, Member, Origin, Remedy, Topic, Unreadable, initial_clu
 /// The kinds of object that can run etcd.
 const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationController"];
 
-/// No cluster of etcd is larger.
+/// More replicas than this are refused, because no real etcd cluster is that large.
 const REPLICAS_MAX: u64 = 9;
 
 impl Reader<'_> {
@@ -33,7 +33,7 @@ impl Reader<'_> {
             let container = containers
                 .filter(|container| is_etcd(container))
                 .max_by_key(|container| container["name"] == "etcd");
-            // A pod beside a controller is one of its own, or a client.
+            // If the files have a controller, a bare Pod is either one of its replicas or a client.
             let Some(container) = container.filter(|_| !(has_controller && owner.is("Pod"))) else {
                 continue;
             };
@@ -132,6 +132,8 @@ impl Reader<'_> {
         Ok(member)
     }
 
+    /// Records the hooks of a pod that detsim does not run, and the variables that Kubernetes
+    /// cannot expand.
     fn check_pod(&mut self, pod: &Pod<'_>, member: &Member) {
         self.note_container(&pod.owner.text, pod.container, pod.spec());
         for (key, hooks) in [("initContainers", pod.spec()), ("lifecycle", pod.container)] {
@@ -156,6 +158,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Finds the problems that keep a workload's replicas from forming one cluster.
     fn check_replicas(&mut self, pods: &[Pod<'_>], members: &[Member]) {
         let first = &pods[0];
         let owner = first.owner;
@@ -171,6 +174,7 @@ impl Reader<'_> {
             self.reject(&place, what, Remedy::new(format!("Set replicas to {wanted}."), [edit]));
         }
         if replicas == 1 {
+            // Reading the probe records its problems. The probe itself is not needed.
             return drop(self.probe(first, "readinessProbe", &members[0]));
         }
         let data = members[0]

@@ -1,4 +1,5 @@
-//! The objects of Kubernetes in all files: their documents, and the items of their lists.
+//! Splits Kubernetes manifests into objects: one for each YAML document, or for each item of a
+//! list.
 
 use detsim_settings::yaml;
 use serde_json::Value;
@@ -7,8 +8,9 @@ use crate::files::Text;
 use crate::formats::images::{items, plain};
 use crate::{Place, Unreadable};
 
+/// One Kubernetes object, with its source text.
 pub struct Object {
-    /// Its part of its file.
+    /// The part of the file that defines the object.
     pub text: Text,
     pub value: Value,
 }
@@ -22,7 +24,7 @@ impl Object {
         self.value["kind"] == kind
     }
 
-    /// The first line with a key.
+    /// The place of the object's first line that has this key.
     pub fn at(&self, key: &str) -> Place {
         self.text.find(
             &format!("{key}:"),
@@ -30,7 +32,7 @@ impl Object {
         )
     }
 
-    /// The pod that it is, or its template for pods.
+    /// The object itself if it is a Pod, and otherwise its pod template.
     pub fn pod(&self) -> &Value {
         if self.is("Pod") { &self.value } else { &self.value["spec"]["template"] }
     }
@@ -46,7 +48,7 @@ pub fn named<'a>(all: &'a [Object], kind: &str, name: &Value) -> Option<&'a Obje
     all.iter().find(|object| object.is(kind) && object.value["metadata"]["name"] == *name)
 }
 
-/// The objects in a file; none if it is of another format.
+/// Reads the objects in a file. Returns none if the file is not a Kubernetes manifest.
 pub fn read(text: &Text) -> Result<Vec<Object>, Unreadable> {
     let has_kind =
         |line: &str| line.starts_with("kind:") || line.trim_start().starts_with("\"kind\"");
@@ -71,9 +73,10 @@ pub fn read(text: &Text) -> Result<Vec<Object>, Unreadable> {
     Ok(all)
 }
 
-/// Splits a text before some lines.
+/// Splits a text before each line for which `begins` is true. The parts keep their line numbers.
 fn parts(text: &Text, begins: fn(&str) -> bool) -> Vec<Text> {
-    // kubectl keeps a copy of each object in one line, which must not be taken for the object.
+    // kubectl stores a one-line JSON copy of each object in an annotation. Blank it, so that
+    // searches find the real keys.
     let lines = text
         .text
         .lines()

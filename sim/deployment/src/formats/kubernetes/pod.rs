@@ -1,4 +1,4 @@
-//! One pod of a workload: its names, its variables and its volumes.
+//! Reads the names, variables and volumes of one pod of a Kubernetes workload.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,13 +14,14 @@ use crate::formats::variables::{Syntax, expand};
 use crate::formats::{THIS_HOST, shell};
 use crate::{Guess, Setting, Topic};
 
+/// One replica of the workload `owner`. `all` holds all objects in the user's files.
 pub struct Pod<'a> {
     pub all: &'a [Object],
     pub owner: &'a Object,
-    /// The one that runs etcd.
+    /// The container that runs etcd.
     pub container: &'a Value,
     pub name: String,
-    /// It is made up.
+    /// An invented address, because the real one is assigned at run time.
     pub address: Ipv4Addr,
 }
 
@@ -33,7 +34,8 @@ impl Pod<'_> {
         self.spec()["hostNetwork"] == true
     }
 
-    /// If the manifest leaves it to `kubectl`, it is the one that the manifest's own URLs have.
+    /// The pod's namespace. If the manifest does not set one, it is taken from the `*.svc` names in
+    /// the manifest's own URLs.
     pub fn namespace(&self) -> &str {
         let before = self.owner.text.text.split(".svc").filter_map(|text| text.rsplit('.').next());
         let in_url = before
@@ -42,7 +44,7 @@ impl Pod<'_> {
         self.owner.value["metadata"]["namespace"].as_str().or(in_url).unwrap_or("default")
     }
 
-    /// Its name below its governing Service, if it has one.
+    /// The pod's DNS name within its governing Service, as `pod.service`, if it has such a Service.
     pub fn subdomain_name(&self) -> Option<String> {
         let service = self.owner.value["spec"]["serviceName"]
             .as_str()
@@ -58,7 +60,7 @@ impl Pod<'_> {
             && service.value["spec"]["selector"].as_object().is_some_and(|all| all.iter().all(has))
     }
 
-    /// A field of the downward API.
+    /// The value of a field of the downward API, or `None` if it is not known.
     fn field(&self, path: &str) -> Option<String> {
         Some(match path {
             "metadata.name" | "metadata.labels['statefulset.kubernetes.io/pod-name']" => {
@@ -79,7 +81,7 @@ impl Pod<'_> {
         })
     }
 
-    /// What a shell in it knows without the manifest.
+    /// The host names and the address that a shell in the pod can find out by itself.
     pub fn shell_variables(&self) -> Vec<Setting> {
         let full = self
             .subdomain_name()
@@ -93,7 +95,8 @@ impl Pod<'_> {
         known.map(|(name, value)| Setting::variable(self.owner.at("kind"), name, value)).collect()
     }
 
-    /// The variables of its container. No value of a Secret is read.
+    /// The container's environment variables. Values from Secrets are not read, and are marked as
+    /// unknown.
     pub fn variables(&self, guesses: &mut Vec<Guess>) -> Vec<Setting> {
         let mut all = Vec::new();
         for source in items(&self.container["envFrom"]) {
@@ -151,7 +154,7 @@ impl Pod<'_> {
         all
     }
 
-    /// Each mount with its volume, or with the template of its claim.
+    /// Pairs each volume mount with its volume or its volume claim template.
     fn mounts(&self) -> impl Iterator<Item = (&Value, &Value)> {
         items(&self.container["volumeMounts"]).iter().filter_map(|mount| {
             let claims = items(&self.owner.value["spec"]["volumeClaimTemplates"]).iter();
@@ -165,7 +168,8 @@ impl Pod<'_> {
         })
     }
 
-    /// The claim that holds a path, if all pods have the same one there.
+    /// The name of the volume claim that holds a path, if all replicas share the same directory
+    /// there.
     pub fn shared_claim(&self, path: &str) -> Option<&str> {
         let holds = |(mount, _): &(&Value, &Value)| {
             path.starts_with(&plain(&mount["mountPath"])) && mount["subPathExpr"].is_null()
@@ -173,7 +177,7 @@ impl Pod<'_> {
         self.mounts().find(holds)?.1["persistentVolumeClaim"]["claimName"].as_str()
     }
 
-    /// The files that ConfigMaps give it, by their paths in the container.
+    /// The files that ConfigMaps provide, by their paths in the container.
     pub fn files(&self) -> BTreeMap<String, Text> {
         let mut files = BTreeMap::new();
         for (mount, volume) in self.mounts() {

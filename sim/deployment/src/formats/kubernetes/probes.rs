@@ -9,11 +9,13 @@ use crate::formats::Reader;
 use crate::formats::images::{items, plain, strings};
 use crate::{Member, Place, Probe, Remedy, Topic, url};
 
-/// What the paths that etcd answers begin with.
+/// The first path components of etcd's HTTP endpoints.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
 
 impl Reader<'_> {
-    /// The probe under a key, unless it has none that can fail while etcd runs.
+    /// Reads the probe under `key`, such as `livenessProbe`. Returns `None` if there is none, or if
+    /// it only opens a TCP connection. It also returns `None`, after recording a problem or a
+    /// guess, if the probe always fails or is not understood.
     pub(super) fn probe(&mut self, pod: &Pod<'_>, key: &str, member: &Member) -> Option<Probe> {
         let probe = pod
             .container
@@ -88,7 +90,8 @@ impl Reader<'_> {
     }
 }
 
-/// Opens the port that a probe dials, unless etcd has another use for it.
+/// The remedy for a probe that cannot reach etcd: serve metrics and health checks on the probe's
+/// port. It has no edit if the probe uses TLS or etcd already uses that port.
 fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
     let flag = "listen-metrics-urls";
     let port = format!(":{}", url::port(dialed));
@@ -97,14 +100,16 @@ fn plain_port(member: &Member, dialed: &str, host: &str) -> Remedy {
             .written()
             .iter()
             .all(|setting| setting.flag() == flag || !setting.value.contains(&port));
-    // Other clients may use the present URLs. A wildcard address would collide with them.
+    // Keep the existing URLs, because other clients may use them, unless the new wildcard address
+    // would collide with them.
     let mut urls = if url::is_loopback(host) { member.list(flag) } else { Vec::new() };
     urls.push(url::with_host(dialed, host));
     let edit = is_free.then(|| member.edit(flag, &urls.join(",")));
     Remedy::new(format!("Let the probes use a plain HTTP port of {flag}."), edit)
 }
 
-/// A probe of the client port, with its times.
+/// Builds an HTTP probe of the client port, with the timing of the manifest or Kubernetes'
+/// defaults.
 fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
     let number = |key: &str, default| {
         probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(3_600)
@@ -123,7 +128,7 @@ fn timed(probe: &Value, key: &str, place: Place, path: String) -> Probe {
     }
 }
 
-/// A path with only the parameters that etcd reads. Others may be secret.
+/// Removes the query parameters that etcd does not read from a path, because they may be secret.
 fn path_of(written: &str) -> String {
     let (endpoint, query) = written.split_once('?').unwrap_or((written, ""));
     let known = query.split('&').filter(|parameter| {

@@ -7,7 +7,8 @@ use crate::formats::Reader;
 use crate::formats::images::plain;
 use crate::{Edit, Member, Remedy, Topic};
 
-/// The edit that sets a key of an object's `spec`. It is added beside another if it is missing.
+/// The edit that sets a key in an object's `spec`. A missing key is inserted next to the key
+/// `beside`.
 fn set(object: &Object, key: &str, value: &str, beside: &'static str) -> Edit {
     match object.value["spec"].get(key) {
         Some(old) => object.at(key).replace(&plain(old), value),
@@ -19,7 +20,8 @@ fn set(object: &Object, key: &str, value: &str, beside: &'static str) -> Edit {
 }
 
 impl Reader<'_> {
-    /// `host` is where the other members dial this one.
+    /// Checks that the other members can resolve this pod's name before the cluster has a quorum.
+    /// `host` is the name that they dial.
     pub(super) fn check_discovery(&mut self, pod: &Pod<'_>, member: &Member, host: &str) {
         let owner = pod.owner;
         let readiness = self.probe(pod, "readinessProbe", member);
@@ -61,7 +63,8 @@ impl Reader<'_> {
         self.check_service(pod, waits);
     }
 
-    /// `waits` says that a pod is ready only with a quorum.
+    /// Checks the StatefulSet's governing Service. `waits` is true if a pod becomes ready only once
+    /// the cluster has a quorum.
     fn check_service(&mut self, pod: &Pod<'_>, waits: bool) {
         let owner = pod.owner;
         let name = &owner.value["spec"]["serviceName"];

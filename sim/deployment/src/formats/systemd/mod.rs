@@ -17,13 +17,13 @@ use crate::container::Container;
 use crate::files::Text;
 use crate::{Launcher, LauncherKind, Member, Place, Problem, Remedy, Setting, Topic, Unreadable};
 
-/// Where drop-ins lie, from the lowest precedence to the highest.
+/// The directories that hold drop-ins, from the lowest precedence to the highest.
 const UNIT_DIRECTORIES: [&str; 4] =
     ["lib/systemd/system", "usr/lib/systemd/system", "run/systemd/system", "etc/systemd/system"];
 
 const HOOKS: [&str; 4] = ["ExecStartPre", "ExecStartPost", "ExecStop", "ExecStopPost"];
 
-/// The other directives that this module reads.
+/// The directives that this module interprets, in addition to `HOOKS`.
 const READ: [&str; 11] = [
     "Environment",
     "EnvironmentFile",
@@ -38,7 +38,8 @@ const READ: [&str; 11] = [
     "WatchdogSec",
 ];
 
-/// The programs that cannot change how etcd starts, except by a removal that is read.
+/// The programs that a hook can run without affecting how etcd starts. The exception is `rm`, whose
+/// arguments `removed` interprets.
 const UNDERSTOOD: [&str; 9] =
     ["chmod", "chown", "docker", "install", "kill", "mkdir", "podman", "rm", "sleep"];
 
@@ -65,7 +66,7 @@ impl Directive {
     }
 }
 
-/// The directives of a key that count: an empty value resets its list.
+/// The effective directives for a key. An empty value discards all earlier ones.
 fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
     let same = all.iter().rev().filter(|directive| directive.key == key);
     let mut kept: Vec<&Directive> =
@@ -118,10 +119,12 @@ impl Reader<'_> {
         let mut member = self.member(&start.text, start.line, &words, variables.clone())?;
         let tool_variables = std::mem::take(&mut member.launcher.tool_variables);
         member.launcher = Launcher { environment_files, tool_variables, ..launcher(&all, start) };
-        // An engine or a script may fork.
+        // A container engine or a script may fork, so `Type=forking` is only wrong if the unit runs
+        // etcd itself.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
         self.found.problems.extend(fatal_directives(&all).filter(|_| is_direct));
-        // An engine starts its containers outside the unit, and `+` lifts all confinement.
+        // The unit's sandboxing applies neither to a container, which runs outside the unit, nor to
+        // a command with the prefix `+`.
         if member.container.is_none() && !start.value.starts_with('+') {
             member.access = sandboxing::access(&all);
             self.found.problems.extend(sandboxing::isolation(&all));
@@ -143,6 +146,7 @@ impl Reader<'_> {
         })
     }
 
+    /// Records a guess for the directives that this module does not interpret.
     fn note_unread(&mut self, unit: &Text, all: &[Directive]) {
         let is_read = |key: &&str| {
             READ.contains(key)
@@ -164,7 +168,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The `.conf` files of a unit, by name. Of two with the same name, one hides the other.
+    /// The unit's `.conf` drop-ins, sorted by name. Of two with the same name, only the one with
+    /// higher precedence is used.
     fn drop_ins(&self, unit: &Path, name: &str) -> Vec<PathBuf> {
         let root = self.files.root_of(unit);
         let system =
@@ -178,7 +183,8 @@ impl Reader<'_> {
         BTreeMap::from_iter(found).into_values().filter(is_used).collect()
     }
 
-    /// The variables of files override those of `Environment=`, wherever they stand.
+    /// Collects the unit's variables, and the paths of its environment files. Variables from files
+    /// override those of `Environment=`, regardless of their order in the unit.
     fn environment(
         &mut self,
         unit: &Text,
@@ -220,7 +226,8 @@ impl Reader<'_> {
         Ok((all, paths))
     }
 
-    /// The words of `ExecStart`. `$NAME` alone becomes several words, and `${NAME}` stays in one.
+    /// Expands `ExecStart` into words. As in systemd, a lone `$NAME` is split at spaces, and
+    /// `${NAME}` is not.
     fn command(
         &mut self,
         start: &Directive,
@@ -246,6 +253,7 @@ impl Reader<'_> {
     }
 }
 
+/// Reports each line of an environment file that begins with `export`.
 fn exports(file: &Text) -> impl Iterator<Item = Problem> {
     let lines = (1..).zip(file.text.lines()).filter(|(_, line)| line.starts_with("export ETCD_"));
     lines.map(|(number, _)| file.at(number)).map(|place| {
@@ -260,7 +268,7 @@ fn exports(file: &Text) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The directives with which systemd ends an etcd that works.
+/// Reports the directives that make systemd kill a healthy etcd.
 fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     ["Type", "WatchdogSec", "RuntimeMaxSec"].into_iter().filter_map(|key| {
         let directive = all.iter().rfind(|directive| directive.key == key)?;
@@ -283,7 +291,7 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The policy of a unit, with this `ExecStart`.
+/// Reads the restart policy and the timeouts of a unit. `start` is its `ExecStart`.
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
@@ -316,7 +324,7 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     }
 }
 
-/// Source: systemd.time(7).
+/// Parses a time span such as `1min 30s`. Source: systemd.time(7).
 fn time_span(text: &str) -> Option<Duration> {
     let short = text.replace(' ', "").replace("min", "m").replace("sec", "s");
     let short = if short.parse::<f64>().is_ok() { short + "s" } else { short };
@@ -329,7 +337,7 @@ fn is_condition(key: &str) -> bool {
     test.is_some_and(|kind| kind.starts_with("Path") || kind == "DirectoryNotEmpty")
 }
 
-/// The path whose existence a command requires, if that is all it does.
+/// If a command only tests that a path exists, as `test -d PATH` does, returns that path.
 fn tested(command: &str) -> Option<String> {
     let [test, option, path] = &shlex::split(command)?[..] else { return None };
     let is_test = program(test) == "test" && !test.starts_with('-');
@@ -345,8 +353,8 @@ fn removed(command: &str) -> Vec<String> {
 }
 
 fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {
-    // systemd skips a comment within a continued line, and the library does not. Lines keep their
-    // numbers.
+    // systemd skips a comment within a continued line, but the parser library does not. Blank out
+    // comments first, keeping the line numbers.
     let mut plain = String::new();
     let mut continues = false;
     for (number, whole) in (1..).zip(text.text.lines()) {

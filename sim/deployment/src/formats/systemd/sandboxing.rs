@@ -9,7 +9,8 @@ use crate::{Problem, Remedy};
 const YES: &[&str] = &["yes", "true", "on", "1"];
 const HOMES: &[&str] = &["/home", "/root"];
 
-/// The directives that, with one of these values, make these directories read-only.
+/// Each entry is a directive, the values that enable it, and the directories that it then makes
+/// read-only.
 const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
     ("ProtectSystem", YES, &["/usr", "/boot"]),
     ("ProtectSystem", &["full"], &["/usr", "/boot", "/etc"]),
@@ -19,7 +20,7 @@ const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
     ("ProtectHome", &["read-only", "tmpfs"], HOMES),
 ];
 
-/// The lists of writable directories, each with the directory that its items are in.
+/// The directives that list writable directories, each with the parent directory of its items.
 const WRITABLE: [(&str, &str); 7] = [
     ("ReadWritePaths", "/"),
     ("ReadWriteDirectories", "/"),
@@ -59,8 +60,8 @@ fn directories(list: &Directive) -> impl Iterator<Item = &str> {
     items.filter_map(|item| item.split(':').take(2).last())
 }
 
-/// Whether a directory of the list `key` is below one that is hidden, so that the list cannot open
-/// it.
+/// Whether `directory`, which the directive `key` lists, is below an inaccessible directory.
+/// systemd cannot make such a directory writable.
 fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
     let lists = READ_ONLY.iter().filter(|name| name.starts_with("Inaccessible"));
     let mut hidden = lists.flat_map(|name| listed(all, name)).flat_map(directories);
@@ -70,6 +71,7 @@ fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
         || hides_homes && HOMES.iter().any(|home| directory.starts_with(home))
 }
 
+/// Determines which directories the unit makes writable or read-only.
 pub(super) fn access(all: &[Directive]) -> Access {
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
@@ -97,7 +99,7 @@ pub(super) fn access(all: &[Directive]) -> Access {
     Access { working_dir: working_dir.unwrap_or("/").into(), directories: found }
 }
 
-/// The directive that keeps etcd from the network.
+/// Reports a directive that denies etcd access to the network, if there is one.
 pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
     let has_namespace = !listed(all, "NetworkNamespacePath").is_empty();
     let private = set_to(all, "PrivateNetwork", YES).filter(|_| !has_namespace);

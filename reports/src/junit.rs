@@ -120,7 +120,8 @@ fn counts(runs: &[&RunSummary]) -> String {
     let [failures, errors, skipped] = ["failure", "error", "skipped"].map(count);
     let time = seconds(runs.iter().map(|run| run.cpu_ns).sum(), 3);
     format!(
-        "tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" time=\"{time}\"",
+        "tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" \
+         time=\"{time}\"",
         runs.len()
     )
 }

@@ -304,7 +304,8 @@ pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
 }
 
 /// The introduction to the list of runs that were repeated to illustrate a warning.
-pub const WARNINGS: &str = "For each kind of warning, one run is shown as an example. To fail a sweep for them, add `--fail-on warnings`.";
+pub const WARNINGS: &str = "For each kind of warning, one run is shown as an example. To fail a \
+    sweep for them, add `--fail-on warnings`.";
 
 /// The heading of the notes that require no action from the user.
 pub(crate) const LIMITS: &str = "What was left out";

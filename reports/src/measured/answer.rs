@@ -13,8 +13,9 @@ const KINDS: [(&str, &str); 3] =
     [("write", "Writes"), ("get", "Gets"), ("serializable-get", "Serializable gets")];
 
 const SLOW_GETS: &str = "Gets are slower than writes although they sync nothing. A linearizable \
-    get waits for earlier gets, asks a quorum for the commit index, and then waits until its member \
-    has applied all writes up to that index. A serializable get skips this, but can be stale.";
+    get waits for earlier gets, asks a quorum for the commit index, and then waits until its \
+    member has applied all writes up to that index. A serializable get skips this, but can be \
+    stale.";
 
 /// Summarizes the results of one subject (a scenario with one server and one setting), with the
 /// most important sentence first.

@@ -411,7 +411,8 @@ impl Report {
             (plots::of_requests(&self.subjects, Subject::title))
             section {
                 h2 { "Latency over time" }
-                p.rest { "Each line shows the p99 latency of one seed over time. Dashed lines mark faults." }
+                p.rest { "Each line shows the p99 latency of one seed over time. Dashed lines mark \
+                    faults." }
                 @for subject in &self.subjects {
                     h3 {
                         (subject.title())
@@ -439,7 +440,10 @@ impl Report {
         };
         let of_change = |change: &Change| {
             let [a, b] = change.estimates;
-            json!({"figure": change.figure.key, "a": a, "b": b, "ratio": change.ratio(), "result": result(change)})
+            json!({
+                "figure": change.figure.key, "a": a, "b": b,
+                "ratio": change.ratio(), "result": result(change),
+            })
         };
         let of_comparison = |comparison: &Comparison| {
             let figures = Value::from_iter(comparison.changes.iter().map(of_change));

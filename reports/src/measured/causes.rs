@@ -84,7 +84,8 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     // Check the network first: a disk at its IOPS limit may still add little to a long round trip.
     if network >= disk.max(computing) + waiting {
         return Some(format!(
-            "The bottleneck is the network: round trips take {network}% of the median write. {NETWORK}"
+            "The bottleneck is the network: round trips take {network}% of the median write. \
+             {NETWORK}"
         ));
     }
     saturated.or_else(|| {
@@ -134,7 +135,11 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
         let found = match run.saturation {
             None => continue,
             Some(Saturation::Above(holds)) => {
-                sentences.push(format!("A constant load of {} is sustained, so the saturation point is above the ramp.", rate(holds)));
+                sentences.push(format!(
+                    "A constant load of {} is sustained, so the saturation point is above the \
+                     ramp.",
+                    rate(holds)
+                ));
                 continue;
             }
             Some(Saturation::Below(grows)) => {
@@ -174,7 +179,9 @@ fn limit(run: &Run) -> String {
         let limit = match &run.usual_error {
             Some(error) => format!("Requests fail with `{error}`."),
             None => {
-                "No resource is saturated: the server is limited by its stages waiting for each other.".to_owned()
+                "No resource is saturated: the server is limited by its stages waiting for each \
+                 other."
+                    .to_owned()
             }
         };
         limit + &busiest.unwrap_or_default()

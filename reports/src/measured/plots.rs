@@ -162,10 +162,11 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
             curves.collect(),
         )
     };
+    let plots = [("p50", plot(|step| step.p50)), ("p99", plot(|step| step.p99))];
     html! {
         section {
             h2 { "Latency against throughput" }
-            @for (heading, plot) in [("p50", plot(|step| step.p50)), ("p99", plot(|step| step.p99))] {
+            @for (heading, plot) in plots {
                 @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
             }
         }

@@ -16,7 +16,8 @@ use crate::render::table::{Cell, Table};
 
 /// Explains the symbols in the tables.
 const LEGEND: [&str; 3] = [
-    "± is the 95% confidence interval of the median, or the range if there are fewer than six rounds.",
+    "± is the 95% confidence interval of the median, or the range if there are fewer than six \
+     rounds.",
     "~ means no significant difference. ? means too few rounds to test for one: use --seeds 1..8.",
     "In a closed loop, clients wait for each answer, so its latencies hide stalls.",
 ];
@@ -222,7 +223,10 @@ impl Report {
             };
             let Load { members, name, clients, offered, .. } = load;
             let servers = Value::from_iter(self.servers.iter().enumerate().map(of_server));
-            json!({"load": name, "members": members, "clients": clients, "offered_per_s": offered, "servers": servers})
+            json!({
+                "load": name, "members": members, "clients": clients,
+                "offered_per_s": offered, "servers": servers,
+            })
         };
         format!("{:#}\n", json!({"loads": Value::from_iter(self.loads.iter().map(of_load))}))
     }
@@ -279,7 +283,8 @@ impl Report {
                     h2 { "Summary" }
                     (self.summary(&ratios))
                     p.rest {
-                        "Figures are medians over the rounds. Ratios compare with the first server. "
+                        "Figures are medians over the rounds. Ratios compare with the first \
+                         server. "
                         "CPU time is summed over all members. " (LEGEND.join(" "))
                     }
                 }

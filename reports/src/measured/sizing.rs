@@ -25,7 +25,8 @@ const OBSERVED: &str = "observed_s";
 const COSTS: [&str; 2] = ["peer messages per request", "disk syncs per write, all members"];
 
 /// Explains the words that a table shows in place of a number.
-const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and `never` that service did not resume.";
+const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and \
+    `never` that service did not resume.";
 
 /// A cluster's timing configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,7 +213,11 @@ impl Report {
                 }
             }
         }
-        advice.push("No setting is recommended: none was shown to sustain the load, recover from the fault, and have few enough spurious elections.".to_owned());
+        advice.push(
+            "No setting is recommended: none was shown to sustain the load, recover from the \
+             fault, and have few enough spurious elections."
+                .to_owned(),
+        );
         advice
     }
 

@@ -125,7 +125,8 @@ impl Report<'_> {
             p.rest { (name) ": " b { (tonight) } " tonight" }
             @if most > 0.0 { (plot.svg()) }
             @if unanswered > 0 { p.rest {
-                "In " (counted(unanswered, "nightly runs")) ", too many requests got no answer to measure this."
+                "In " (counted(unanswered, "nightly runs")) ", too many requests got no answer to \
+                    measure this."
             } }
         } }
     }
@@ -155,7 +156,8 @@ impl Report<'_> {
             let nights = format!("{}..{}", history.first, history.last);
             failures.row(cells![title(&history), history.state.describe(), nights, history.runs]);
         }
-        html! { @for (name, table) in [("Scenarios", tests), ("Nights", nights), ("All failures so far", failures)] {
+        let tables = [("Scenarios", tests), ("Nights", nights), ("All failures so far", failures)];
+        html! { @for (name, table) in tables {
             @if !table.is_empty() { details { summary { (name) } (table) } }
         } }
     }

@@ -34,11 +34,20 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
     let failure = history.failure;
     let mut text = match history.lapse {
         None => String::new(),
-        Some(Lapse::Unseen) => "The line that mutes this failure was added before it first occurred, so it does not apply. ".into(),
-        Some(Lapse::Returned) => "This failure was resolved and has returned, so the line that muted it no longer applies. ".into(),
-        Some(Lapse::Further(statement)) => format!("This failure is muted, but `{statement}` now fails too, which the mute does not cover. "),
+        Some(Lapse::Unseen) => "The line that mutes this failure was added before it first \
+            occurred, so it does not apply. "
+            .into(),
+        Some(Lapse::Returned) => "This failure was resolved and has returned, so the line that \
+            muted it no longer applies. "
+            .into(),
+        Some(Lapse::Further(statement)) => format!(
+            "This failure is muted, but `{statement}` now fails too, which the mute does not \
+             cover. "
+        ),
         Some(Lapse::Worse(statement)) => {
-            format!("`{statement}` now measures a much worse value than when the failure was muted. ")
+            format!(
+                "`{statement}` now measures a much worse value than when the failure was muted. "
+            )
         }
     };
     text += &failure.explanation;

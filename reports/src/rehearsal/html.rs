@@ -20,7 +20,9 @@ fn decision(decision: &Decision) -> Markup {
             " " (prose(&decision.heading()))
         }
         dl {
-            @for (kind, line) in decision.lines() { dt { (kind) } dd { (prose(&line.to_string())) } }
+            @for (kind, line) in decision.lines() {
+                dt { (kind) } dd { (prose(&line.to_string())) }
+            }
             dt { "steps" } dd { (decision.steps.join(", ")) }
         }
     } }
@@ -65,8 +67,8 @@ impl Report {
         html! { section.scrolls {
             h2 { "Longest outages" }
             p.rest {
-                "The line is the limit of " (format!("{limit:?}")) ". A bar is grey if its step takes \
-                 the cluster down on purpose, or has not passed for another reason."
+                "The line is the limit of " (format!("{limit:?}")) ". A bar is grey if its step \
+                    takes the cluster down on purpose, or has not passed for another reason."
             }
             table.outages {
                 tr {
@@ -103,9 +105,10 @@ impl Report {
 
     fn advice(&self) -> Markup {
         let list = |lines: &[String]| html! { ol { @for line in lines { li { (prose(line)) } } } };
+        let rollout = self.rollout.as_ref().filter(|rollout| !rollout.steps.is_empty());
         let notes = self.rows.iter().filter_map(|row| Some((row.name, row.note.as_ref()?)));
         html! {
-            @if let Some(rollout) = self.rollout.as_ref().filter(|rollout| !rollout.steps.is_empty()) {
+            @if let Some(rollout) = rollout {
                 section { h2 { "How to make the change" } (list(&rollout.steps)) }
             }
             @if !self.decisions.is_empty() { section {

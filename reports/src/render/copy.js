@@ -6,7 +6,7 @@ for (const button of document.querySelectorAll(".command button")) {
       await navigator.clipboard.writeText(code.textContent);
       button.textContent = "copied";
     } catch {
-      // If the browser denies access to the clipboard, select the text so that the user can copy it.
+      // If the clipboard is not accessible, select the text so that the user can copy it.
       getSelection().selectAllChildren(code);
     }
   });

@@ -97,9 +97,10 @@ impl Line {
     fn svg(&self, number: usize) -> Markup {
         let point = |Point { at, .. }: &Point| format!("{:.1},{:.1}", x(at.0), y(at.1));
         let points: Vec<String> = self.points.iter().map(point).collect();
+        let dots = self.points.iter().filter(|point| !point.tooltip.is_empty());
         html! {
             polyline class=(colour(number)) points=(points.join(" ")) {}
-            @for Point { at, tooltip } in self.points.iter().filter(|point| !point.tooltip.is_empty()) {
+            @for Point { at, tooltip } in dots {
                 circle class=(colour(number)) cx=(short(x(at.0))) cy=(short(y(at.1))) r="3.5" {
                     title { (tooltip) }
                 }

@@ -120,7 +120,9 @@ impl Table {
 
     /// An HTML section with a heading, an explanation and this table. It is empty if the table is.
     pub fn section(&self, heading: &str, explanation: &str) -> Markup {
-        html! { @if !self.is_empty() { section { h2 { (heading) } p.rest { (explanation) } (self) } } }
+        html! { @if !self.is_empty() {
+            section { h2 { (heading) } p.rest { (explanation) } (self) }
+        } }
     }
 
     /// Renders the table for a terminal, with two spaces between columns.

@@ -106,19 +106,14 @@ pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
         let mut table =
             Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
-        let own = code.functions.iter().filter(|(_, function)| function.package == package).map(
-            |(name, function)| {
-                let all: Share =
-                    function.lines.values().flat_map(BTreeMap::values).copied().collect();
-                (
-                    name.trim_start_matches(package),
-                    function.runs,
-                    all.lines,
-                    all.lines - all.executed,
-                )
-            },
-        );
-        let mut own = Vec::from_iter(own);
+        let mut own = Vec::new();
+        for (name, function) in
+            code.functions.iter().filter(|(_, function)| function.package == package)
+        {
+            let Share { lines, executed } =
+                function.lines.values().flat_map(BTreeMap::values).copied().collect();
+            own.push((name.trim_start_matches(package), function.runs, lines, lines - executed));
+        }
         own.sort_by_key(|(.., missed)| std::cmp::Reverse(*missed));
         for (name, runs, lines, missed) in own {
             let cells = cells![name.trim_start_matches('.'), runs, lines, missed];

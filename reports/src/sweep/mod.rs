@@ -74,7 +74,7 @@ fn app_goals(runs: &[RunSummary]) -> Markup {
     table.section(
         "Coverage goals of the applications",
         "The applications' assertions expect some run to reach each of these conditions. The table \
-     shows how many runs did.",
+         shows how many runs did.",
     )
 }
 

@@ -44,7 +44,7 @@ pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
     table.section(
         "States that overlapped",
         "Many bugs need two conditions at once. A cell counts the runs in which both of its states \
-     held while a write was in flight. The diagonal counts the runs in which the state occurred \
-     at all. A pair that never overlapped was not tested.",
+         held while a write was in flight. The diagonal counts the runs in which the state \
+         occurred at all. A pair that never overlapped was not tested.",
     )
 }

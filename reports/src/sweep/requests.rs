@@ -76,7 +76,7 @@ impl Reached {
         shown.section(
             "Requests",
             "Each cell counts the runs in which a request had that outcome, and its tooltip names \
-         the first such run. An outcome that never occurred was not tested.",
+             the first such run. An outcome that never occurred was not tested.",
         )
     }
 }

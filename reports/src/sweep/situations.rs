@@ -89,7 +89,8 @@ fn table(runs: &[RunSummary]) -> (Table, Vec<String>) {
         if !names.is_empty() {
             let names = detsim_record::words::and(names);
             notes.push(format!(
-                "No fault reached {names} in any run of {scenario}, so its handling of faults is untested."
+                "No fault reached {names} in any run of {scenario}, so its handling of faults is \
+                 untested."
             ));
         }
     }

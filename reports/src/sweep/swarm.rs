@@ -87,7 +87,7 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 /// measure.
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = coverage.caveats.clone();
-    lines.extend(coverage.left_out.iter().map(|feature| format!("not drawn: {feature}")));
+    lines.extend(coverage.left_out.iter().map(|feature| format!("not generated: {feature}")));
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
@@ -217,7 +217,7 @@ fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
     table.section(
         "Goals",
         "A long sweep should reach each of these conditions at least once. A coverage goal that no \
-     seed reaches is a gap in the testing, not a failure.",
+         seed reaches is a gap in the testing, not a failure.",
     )
 }
 

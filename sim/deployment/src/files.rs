@@ -117,7 +117,8 @@ impl Files {
     pub fn read(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let text = self.read_public(path)?;
         if text.text.ends_with(KEY_BEGINS) {
-            let why = "a private key begins here, and detsim never reads keys: pass a copy without the key";
+            let why = "a private key begins here, and detsim never reads keys: pass a copy without \
+                the key";
             return text.at(text.text.lines().count()).refuse(why);
         }
         Ok(text)

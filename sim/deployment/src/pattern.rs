@@ -95,7 +95,8 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
         && url::has_routable_host(&first.peer_url());
     let guess = |what, settled_by| first.place.guess(Topic::EmptyDisk, what, settled_by);
     if has_joined {
-        let what = "This node joined an existing cluster, and kubeadm gives the first node a different manifest.";
+        let what = "This node joined an existing cluster, and kubeadm gives the first node a \
+            different manifest.";
         return Some(guess(what, "Pass the manifest of each control plane node."));
     }
     let what = "This file lists no other member, so the size of the cluster is not known.";
@@ -206,8 +207,8 @@ fn derive(
     let is_beside = url::host(&own) == url::host(url);
     if !is_beside && !url::has_routable_host(&own) {
         return pattern.place.refuse(format!(
-            "initial-cluster lists {name} at {url}, which cannot be derived from this member's peer \
-             URL {own}: pass a file for each member"
+            "initial-cluster lists {name} at {url}, which cannot be derived from this member's \
+             peer URL {own}: pass a file for each member"
         ));
     }
     let mut pairs =

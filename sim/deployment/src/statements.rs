@@ -172,7 +172,10 @@ impl Deployment {
             };
             let by = &self.authorities[certificate.issuer].name;
             let expires = expires(certificate.read.as_ref());
-            lines.push(format!("certificate {host} file={path} key={key} by={by} cn={cn} names={names}{usages}{expires}"));
+            lines.push(format!(
+                "certificate {host} file={path} key={key} by={by} cn={cn} \
+                 names={names}{usages}{expires}"
+            ));
         }
         for trusted in &member.trusted {
             let path = quoted_if_needed(&trusted.path);

@@ -165,8 +165,8 @@ mod tests {
             [of(0), of(1), of(5)],
             [None, Some(((1.0, 1.0), false)), Some(((1.0, 5.0), false))]
         );
-        let confident =
-            [6, 10, 20, 2_000].map(|count| of(count).filter(|(_, count)| count).unwrap().0);
+        let confident = [6, 10, 20, 2_000]
+            .map(|count| of(count).filter(|(_, is_confident)| *is_confident).unwrap().0);
         assert_eq!(confident, [(1.0, 6.0), (2.0, 9.0), (6.0, 15.0), (956.0, 1_045.0)]);
     }
 

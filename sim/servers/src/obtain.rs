@@ -86,5 +86,11 @@ fn on_path(release: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|directory| directory.join("etcd"))
         .find(is_meant)
-        .inspect(|path| eprintln!("using {} from the PATH; a seed may run differently with another build of this release", path.display()))
+        .inspect(|path| {
+            eprintln!(
+                "using {} from the PATH; a seed may run differently with another build of this \
+                 release",
+                path.display()
+            )
+        })
 }

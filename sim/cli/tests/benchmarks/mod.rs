@@ -90,7 +90,8 @@ fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
         "bench --seeds 1..1 --zones a=1 --time 2s --load reads=95% --flag quota-backend-bytes=1000";
     Measured::of(&workdir, full, "").says(7, "database space exceeded");
     let locks = "cluster n1 / start all / put a b / workload lock / run 1s / expect p90 all < 1s / check all";
-    Measured::of(&workdir, "bench it --seeds 1..1 --fail-on caveats", locks).says(6, "No throughput was measured");
+    Measured::of(&workdir, "bench it --seeds 1..1 --fail-on caveats", locks)
+        .says(6, "No throughput was measured");
     assert_eq!(
         workdir.run(&["run", "it", "--seed", "1", "--fail-on=caveats"]).status.code(),
         Some(6)
@@ -128,7 +129,8 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     };
     bench("--sync 1ms..5ms --seeds 1..10 --out first").says(0, "median of 10 runs");
     std::fs::copy(workdir.0.join("first/figures.json"), workdir.0.join("then")).unwrap();
-    bench("--sync 1ms..5ms --baseline then --seeds 11..20").says(0, "show no significant difference.");
+    bench("--sync 1ms..5ms --baseline then --seeds 11..20")
+        .says(0, "show no significant difference.");
     bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")
         .says(7, "regression of more than 5% in write p50");
     bench("--sync 9ms --baseline then --seeds 1..1").says(6, "too few runs");

@@ -76,7 +76,8 @@ fn a_failure_is_red_until_it_is_fixed_or_muted_and_its_return_is_red_again() {
     workdir.write("ci/bad.scenario", PASSES);
     workdir.night(0, &["Night 7: green, no failure", "Resolved: ", "no longer mutes anything"]);
     workdir.write("ci/bad.scenario", FAILS);
-    let printed = workdir.night(7, &["Night 8: red, 1 recurring failure", "was resolved and has returned"]);
+    let printed =
+        workdir.night(7, &["Night 8: red, 1 recurring failure", "was resolved and has returned"]);
     let line = printed.lines().find(|line| line.contains("# seen in night 8")).unwrap();
     workdir.write("detsim-acknowledged.txt", line);
     workdir.night(0, &["Night 9: green, 1 muted failure"]);

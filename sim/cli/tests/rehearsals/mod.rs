@@ -82,7 +82,10 @@ fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
     let workdir = Workdir::new("rehearse-gate");
     let line = format!("rehearse @/deployments/kubeadm/manifests/etcd.yaml --server {}", detcd());
     let done = Done::of(&workdir, &format!("{line} --accept step=disk-loss"));
-    done.assert(0, &["allowed   disk-loss", "The only steps that failed are those that you allowed to fail."]);
+    done.assert(
+        0,
+        &["allowed   disk-loss", "The only steps that failed are those that you allowed to fail."],
+    );
     write(
         &workdir,
         "e.service",

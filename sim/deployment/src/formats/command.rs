@@ -71,7 +71,8 @@ impl Reader<'_> {
         match &self.launch(text, line, words, variables)?[..] {
             [member] => Ok(member.clone()),
             _ => text.at(line).refuse(format!(
-                "this starts `{first}` instead of etcd, and detsim runs no command to see what it does"
+                "this starts `{first}` instead of etcd, and detsim runs no command to see what it \
+                 does"
             )),
         }
     }
@@ -192,7 +193,8 @@ impl Reader<'_> {
                     .change(place, &format!("{name} is left out, because its value is not known.")),
                 None => {
                     return place.refuse(format!(
-                        "{name} depends on `{unknown}`, and detsim runs no command to get its value: pass a copy with the value written out"
+                        "{name} depends on `{unknown}`, and detsim runs no command to get its \
+                         value: pass a copy with the value written out"
                     ));
                 }
             }

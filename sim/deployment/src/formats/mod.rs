@@ -233,7 +233,8 @@ impl Reader<'_> {
         }
         member.file.iter_mut().for_each(|(_, keys)| secrets::remove_from(keys));
         if member.container.as_ref().is_some_and(|container| container.has_scripts) {
-            let what = "The scripts of this image set flags and change the membership, but detsim does not run them.";
+            let what = "The scripts of this image set flags and change the membership, but detsim \
+                does not run them.";
             self.guess(
                 &Place { line: 0, ..place.clone() },
                 Topic::Starts,
@@ -253,8 +254,8 @@ impl Reader<'_> {
         {
             (member.launcher.kind, member.is_generated) = (LauncherKind::Rancher, true);
             member.derive_peer_url();
-            let what = "k3s and RKE2 write this file at each start, and decide how a member without data \
-                        joins. The cluster may have more members than the files.";
+            let what = "k3s and RKE2 write this file at each start, and decide how a member \
+                without data joins. The cluster may have more members than the files.";
             self.guess(
                 &place,
                 Topic::EmptyDisk,

@@ -187,7 +187,8 @@ impl Reader<'_> {
             self.reject(&owner.at("claimName"), what, remedy);
         }
         if !owner.is("StatefulSet") {
-            let what = "These pods get new names whenever they are replaced, so they cannot list each other.";
+            let what = "These pods get new names whenever they are replaced, so they cannot list \
+                each other.";
             let remedy = Remedy::new("Run the members as a StatefulSet.", []);
             return self.reject(&owner.at("replicas"), what, remedy);
         }

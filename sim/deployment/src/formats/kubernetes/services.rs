@@ -29,8 +29,8 @@ impl Reader<'_> {
         let waits =
             readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port);
         if waits && owner.value["spec"]["podManagementPolicy"] != "Parallel" {
-            let what = "If all pods are recreated, the second is created only when the first is ready, \
-                        which needs a quorum.";
+            let what = "If all pods are recreated, the second is created only when the first is \
+                ready, which needs a quorum.";
             let remedy = Remedy::new(
                 "Set podManagementPolicy to Parallel.",
                 [set(owner, "podManagementPolicy", "Parallel", "serviceName")],
@@ -96,7 +96,8 @@ impl Reader<'_> {
             ));
         }
         if waits && service.value["spec"]["publishNotReadyAddresses"] != true {
-            let what = "A pod's name resolves only once the pod is ready, but it becomes ready only after its peers have resolved that name.";
+            let what = "A pod's name resolves only once the pod is ready, but it becomes ready \
+                only after its peers have resolved that name.";
             let edit = set(service, "publishNotReadyAddresses", "true", "selector");
             let remedy = Remedy::new("Set publishNotReadyAddresses to true.", [edit]);
             self.reject(&service.at("spec"), what, remedy);

@@ -106,8 +106,8 @@ impl Reader<'_> {
             [start] => start,
             [] => {
                 return unit.at(0).refuse(
-                    "this unit has no ExecStart. If it is a drop-in or a quadlet, pass what `systemctl \
-                     cat` prints for its service",
+                    "this unit has no ExecStart. If it is a drop-in or a quadlet, pass what \
+                     `systemctl cat` prints for its service",
                 );
             }
             [.., last] => {
@@ -274,9 +274,11 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
         let directive = all.iter().rfind(|directive| directive.key == key)?;
         let value = &directive.value;
         let (what, right) = match (key, value.as_str()) {
-            ("Type", "forking" | "oneshot" | "dbus") => {
-                ("etcd stays in the foreground, so with this Type systemd never considers it started.", "notify")
-            }
+            ("Type", "forking" | "oneshot" | "dbus") => (
+                "etcd stays in the foreground, so with this Type systemd never considers it \
+                    started.",
+                "notify",
+            ),
             ("Type", _) | (_, "" | "0" | "infinity") => return None,
             ("WatchdogSec", _) => {
                 ("etcd sends no keep-alive to the watchdog, so systemd aborts it.", "0")

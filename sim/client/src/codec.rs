@@ -6,10 +6,10 @@ use super::{ClientFrame, Protocol, ServerFrame, Speech, Unreadable, grpc, http};
 
 /// Encodes and decodes the frames of one connection.
 #[derive(Debug)]
-pub struct Codec(Speaker);
+pub struct Codec(Inner);
 
 #[derive(Debug)]
-enum Speaker {
+enum Inner {
     Grpc(Box<grpc::Codec>),
     Http(Box<http::Codec>),
 }
@@ -18,16 +18,16 @@ impl Codec {
     /// A new connection. With gRPC, its streams have flow-control windows of this size.
     pub fn new((protocol, dialect): Speech, window_bytes: u32) -> Codec {
         Codec(match protocol {
-            Protocol::Grpc => Speaker::Grpc(Box::new(grpc::Codec::new(window_bytes, dialect))),
-            Protocol::Http => Speaker::Http(Box::new(http::Codec::new(dialect))),
+            Protocol::Grpc => Inner::Grpc(Box::new(grpc::Codec::new(window_bytes, dialect))),
+            Protocol::Http => Inner::Http(Box::new(http::Codec::new(dialect))),
         })
     }
 
     /// Takes the bytes to send. There are some from the beginning, and after any call.
     pub fn take_output(&mut self) -> Vec<u8> {
         match &mut self.0 {
-            Speaker::Grpc(codec) => codec.take_output(),
-            Speaker::Http(codec) => codec.take_output(),
+            Inner::Grpc(codec) => codec.take_output(),
+            Inner::Http(codec) => codec.take_output(),
         }
     }
 
@@ -35,8 +35,8 @@ impl Codec {
     /// proposed, returns that with its HTTP/2 stream, which is 0 in HTTP/1.1.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match &mut self.0 {
-            Speaker::Grpc(codec) => codec.encode(frame),
-            Speaker::Http(codec) => {
+            Inner::Grpc(codec) => codec.encode(frame),
+            Inner::Http(codec) => {
                 let begun =
                     if let ClientFrame::Begin(name, ..) = frame { Some(name) } else { None };
                 codec.encode(frame);
@@ -52,8 +52,8 @@ impl Codec {
     /// If the server breaks the protocol. The connection is of no use afterwards.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         match &mut self.0 {
-            Speaker::Grpc(codec) => codec.decode(bytes),
-            Speaker::Http(codec) => codec.decode(bytes),
+            Inner::Grpc(codec) => codec.decode(bytes),
+            Inner::Http(codec) => codec.decode(bytes),
         }
     }
 }

@@ -48,12 +48,12 @@ pub enum ServerFrame {
 impl ClientFrame {
     /// Roughly its size when encoded.
     pub fn size_bytes(&self) -> u32 {
-        let content = match self {
-            ClientFrame::Begin(_, Shape::Unary(request), ..) => match &**request {
-                Request::Put(put) => put.key.len() + put.value.len(),
-                _ => 0,
-            },
-            _ => 0,
+        let content = if let ClientFrame::Begin(_, Shape::Unary(request), ..) = self
+            && let Request::Put(put) = &**request
+        {
+            put.key.len() + put.value.len()
+        } else {
+            0
         };
         (OVERHEAD_BYTES + content) as u32
     }

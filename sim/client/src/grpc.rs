@@ -13,6 +13,23 @@ use super::dialect::grpc::Habits;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
+/// The header fields that carry a call's token and its demand for a leader. gRPC and the JSON
+/// gateway have different names for these two fields.
+pub fn metadata(
+    options: &CallOptions,
+    token_name: &'static str,
+    leader_name: &'static str,
+) -> grpc::Fields {
+    let mut fields = grpc::Fields::new();
+    if let Credentials::Token(token) = &options.credentials {
+        fields.push((token_name, String::from_utf8_lossy(token).into_owned().into()));
+    }
+    if options.require_leader {
+        fields.push((leader_name, "true".into()));
+    }
+    fields
+}
+
 /// Encodes and decodes the frames of one connection.
 #[derive(Debug)]
 pub struct Codec {
@@ -76,13 +93,7 @@ impl Codec {
         (options, timeout): (&CallOptions, Option<Duration>),
         awaited: Awaited,
     ) -> u32 {
-        let mut fields = grpc::Fields::new();
-        if let Credentials::Token(token) = &options.credentials {
-            fields.push(("token", String::from_utf8_lossy(token).into_owned().into()));
-        }
-        if options.require_leader {
-            fields.push(("hasleader", "true".into()));
-        }
+        let fields = metadata(options, "token", "hasleader");
         let stream = match &mut self.habits {
             Some(habits) => habits.call(&mut self.channel, (path, fields), timeout),
             None => self.channel.call(path, fields),

@@ -1,30 +1,21 @@
 //! Encodes and decodes a client's frames as HTTP/1.1, for the JSON gateway and for pages such as
 //! `/metrics`. A connection carries one call at a time. Closing the connection cancels the call.
 
-use detcd::member::io::{CallOptions, Credentials, StreamKind};
+use detcd::member::io::StreamKind;
 use detcd_wire::capture::{Capture, Captured, Events};
 use detcd_wire::grpc::{self, Ending, Fields};
 use detsim_record::OpId;
 
 use super::answers::{Awaited, Unreadable};
 use super::dialect::http::{Habits, Purpose, Request, unpacked};
+use super::grpc::metadata;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
 /// The path and the JSON body with which a request is sent to etcd's gateway; `None` if that has no
 /// route for it.
 pub fn gateway_request(shape: &Shape) -> Option<(String, String)> {
-    let (method, message) = match shape {
-        Shape::Page(_) => return None,
-        Shape::Unary(request) => {
-            let question = grpc::question(request);
-            (question.path, question.message)
-        }
-        Shape::Stream(_, message) => {
-            let (method, message) = grpc::encode_message(message);
-            (method.path, message)
-        }
-    };
+    let (method, message) = shape.encode()?;
     detcd_wire::gateway_request(method, message.slice(grpc::PREFIX_BYTES..))
 }
 
@@ -88,10 +79,15 @@ impl Codec {
             Awaited::Items(_) => Purpose::Download,
         };
         self.call = Some((name, Some(awaited)));
-        let path = &*path;
-        let fields = fields(&options);
-        let body = &*body;
-        self.request(Request { purpose, method: "POST", path, fields, body, timeout });
+        let fields = metadata(&options, "authorization", "grpc-metadata-hasleader");
+        self.request(Request {
+            purpose,
+            method: "POST",
+            path: &path,
+            fields,
+            body: &body,
+            timeout,
+        });
     }
 
     fn request(&mut self, request: Request<'_>) {
@@ -160,18 +156,12 @@ impl Codec {
 }
 
 fn page(path: &str) -> Request<'_> {
-    let purpose = Purpose::Page;
-    let fields = Fields::new();
-    Request { purpose, method: "GET", path, fields, body: "", timeout: None }
-}
-
-fn fields(options: &CallOptions) -> Fields {
-    let mut fields = Fields::new();
-    if let Credentials::Token(token) = &options.credentials {
-        fields.push(("authorization", String::from_utf8_lossy(token).into_owned().into()));
+    Request {
+        purpose: Purpose::Page,
+        method: "GET",
+        path,
+        fields: Fields::new(),
+        body: "",
+        timeout: None,
     }
-    if options.require_leader {
-        fields.push(("grpc-metadata-hasleader", "true".into()));
-    }
-    fields
 }

@@ -11,7 +11,7 @@ use detsim_world::{Detail, FieldValue, RawResponse};
 use prost::Message;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 
-use crate::convert::{self, Shape};
+use crate::convert;
 use crate::requests::DESCRIPTORS;
 
 /// The responses of the operations for which they are kept.
@@ -31,7 +31,8 @@ struct Kept {
 impl KeptResponses {
     pub fn keep(&mut self, op: OpId, call: &Call, detail: Detail) {
         // To find the method, the request is encoded again.
-        let method = if detail == Detail::Content { method_of(call) } else { None };
+        let encoded = if detail == Detail::Content { convert::shape(call).encode() } else { None };
+        let method = encoded.map(|(path, _)| path);
         self.0.insert(op, Kept { detail, method, code: None, content: Vec::new() });
     }
 
@@ -60,14 +61,6 @@ impl KeptResponses {
             }
         }
         raw
-    }
-}
-
-fn method_of(call: &Call) -> Option<&'static str> {
-    match convert::shape(call) {
-        Shape::Unary(request) => Some(detcd_wire::grpc::question(&request).path),
-        Shape::Stream(_, message) => Some(detcd_wire::grpc::encode_message(&message).0.path),
-        Shape::Page(_) => None,
     }
 }
 

@@ -78,9 +78,10 @@ impl Pool {
         call: OpId,
     ) -> ConnectionId {
         if self.width > 1 && self.calls_max > 1 && route.1 == Protocol::Grpc {
-            match self.available(route).len() < self.width {
-                true => _ = self.connect(sockets, route),
-                false => self.available(route).rotate_left(1),
+            if self.available(route).len() < self.width {
+                _ = self.connect(sockets, route)
+            } else {
+                self.available(route).rotate_left(1)
             }
         }
         let id = loop {

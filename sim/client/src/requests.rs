@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use detcd::member::io::StreamMessage;
+use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
-use detcd::proto::etcdserverpb::{self as pb};
 use detcd_wire::grpc;
 use detsim_record::{Call, Operation, Outcome, RunRecord};
 use detsim_spec::errors;
@@ -156,17 +156,7 @@ impl Api {
 
     /// Marks the rows of a request.
     fn mark(&self, shape: &Shape, rows: &mut [bool]) {
-        let (path, bytes) = match shape {
-            Shape::Page(_) => return,
-            Shape::Unary(request) => {
-                let question = grpc::question(request);
-                (question.path, question.message)
-            }
-            Shape::Stream(_, message) => {
-                let (method, bytes) = grpc::encode_message(message);
-                (method.path, bytes)
-            }
-        };
+        let Some((path, bytes)) = shape.encode() else { return };
         let (row, message) = self.methods[path];
         rows[row] = true;
         self.mark_fields(message, &bytes[grpc::PREFIX_BYTES..], rows);

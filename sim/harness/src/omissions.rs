@@ -48,15 +48,12 @@ impl Omissions {
     }
 
     /// Returns the remarks. `unanswered` lists the workloads without a successful operation.
-    pub fn remarks(self, unanswered: &[&str]) -> Vec<String> {
-        let mut remarks = self.left_out;
-        for (_, given) in self.awaited {
-            let remark = format!("`{given}` never happened");
-            if !remarks.contains(&remark) {
-                remarks.push(remark);
-            }
+    pub fn remarks(mut self, unanswered: &[&str]) -> Vec<String> {
+        for (_, given) in std::mem::take(&mut self.awaited) {
+            self.leave_out(&given, "never happened");
         }
-        remarks.extend(unanswered.iter().map(|kind| format!("`workload {kind}` got no answer")));
-        remarks
+        self.left_out
+            .extend(unanswered.iter().map(|kind| format!("`workload {kind}` got no answer")));
+        self.left_out
     }
 }

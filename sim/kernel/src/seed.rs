@@ -196,6 +196,11 @@ pub trait Draw: RngCore {
         self.below(10_000) < u64::from(rate)
     }
 
+    /// True with probability 1 / `n`.
+    fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+
     /// Doubles `ns` repeatedly, each time with probability `per_10k` / 10,000: a heavy tail.
     /// Doubling stops at one second, because work in flight at a heal must finish in time for
     /// recovery.

@@ -47,6 +47,13 @@ impl Blob {
     }
 }
 
+impl From<Bytes> for Blob {
+    #[inline]
+    fn from(bytes: Bytes) -> Blob {
+        Blob(bytes.into())
+    }
+}
+
 impl SmallBytes {
     #[inline]
     const fn inline(bytes: &[u8]) -> SmallBytes {

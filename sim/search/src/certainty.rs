@@ -52,11 +52,11 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
             None => break,
         }
     }
-    let of_kinds = decided.map(|(from, _)| search.of_kinds(from, kinds)).unwrap_or_default();
-    let names =
-        RandomSource::ALL.iter().filter(|(_, kind)| kinds.contains(kind)).map(|(name, _)| *name);
-    let untried =
-        names.filter(|name| decided.is_some() && of_kinds.iter().all(|(tried, _)| tried != name));
+    let sources =
+        Vec::from_iter(RandomSource::ALL.into_iter().filter(|(_, kind)| kinds.contains(kind)));
+    let of_kinds = decided.map(|(from, _)| search.of_kinds(from, &sources)).unwrap_or_default();
+    // The sources are tried in order, until time runs out.
+    let untried = sources.iter().skip(of_kinds.len()).filter(|_| decided.is_some());
     loop {
         let vague = moments.iter().filter(|odds| even.contains(&odds.at) && !is_precise(odds));
         let vague = Vec::from_iter(vague.map(|odds| odds.at));
@@ -69,7 +69,7 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
         at: at.0,
         moments,
         decided,
-        untried: untried.map(str::to_owned).collect(),
+        untried: untried.map(|(name, _)| name.to_string()).collect(),
         kinds: of_kinds,
     }
 }
@@ -156,9 +156,12 @@ impl Search<'_, '_> {
     }
 
     /// Samples the failure's probability with one source of randomness reseeded at a time.
-    fn of_kinds(&mut self, at: u64, kinds: &[RandomSource]) -> Vec<(String, BranchOutcomes)> {
-        let known = RandomSource::ALL.iter().filter(|(_, kind)| kinds.contains(kind));
-        let counted = known.map_while(|(name, kind)| {
+    fn of_kinds(
+        &mut self,
+        at: u64,
+        sources: &[(&str, RandomSource)],
+    ) -> Vec<(String, BranchOutcomes)> {
+        let counted = sources.iter().map_while(|(name, kind)| {
             let branches = self.branches(at, &[*kind], BRANCHES_OF_KIND);
             Some(((*name).to_owned(), odds(at, &(self.judge)(&branches)?)))
         });

@@ -30,12 +30,11 @@ pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     if let Some(file) = program.files.iter().find(|it| !Path::new(it).exists()) {
         return Err(missing(format!("file {file} in {}", here.display())));
     }
-    let (directories, place) = match name.contains('/') {
-        true => (vec![here.clone()], here.display().to_string()),
-        false => {
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            (std::env::split_paths(&path).collect(), "PATH".to_owned())
-        }
+    let (directories, place) = if name.contains('/') {
+        (vec![here.clone()], here.display().to_string())
+    } else {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        (std::env::split_paths(&path).collect(), "PATH".to_owned())
     };
     let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)

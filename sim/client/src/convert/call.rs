@@ -26,7 +26,7 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
         Request::Range(range) => Call::Range(range_call(range)),
         Request::Put(put) => Call::Put(put_call(put)),
         Request::DeleteRange(delete) => Call::DeleteRange(delete_call(delete)),
-        Request::Txn(txn) => Call::Txn(Box::new(txn_call(txn))),
+        Request::Txn(txn) => txn_call(txn).into(),
         Request::Compact(it) => Call::Compact { revision: it.revision, physical: it.physical },
         Request::LeaseGrant(it) => Call::LeaseGrant { id: it.id, ttl_s: it.ttl },
         Request::LeaseRevoke(it) => Call::LeaseRevoke { id: it.id },
@@ -56,24 +56,23 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
         Request::Unlock(it) => concurrency(ConcurrencyCall::Unlock(owner_of(it.key)?)),
         Request::Campaign(it) => {
             let contender = contender(it.name, it.lease)?;
-            let value = Blob(it.value.into());
-            concurrency(ConcurrencyCall::Campaign { contender, value })
+            concurrency(ConcurrencyCall::Campaign { contender, value: it.value.into() })
         }
         Request::Proclaim(it) => {
             let (contender, create_revision) = leader(it.leader)?;
-            let value = Blob(it.value.into());
+            let value = it.value.into();
             concurrency(ConcurrencyCall::Proclaim { contender, create_revision, value })
         }
         Request::Resign(it) => {
             let (contender, create_revision) = leader(it.leader)?;
             concurrency(ConcurrencyCall::Resign { contender, create_revision })
         }
-        Request::Leader(it) => concurrency(ConcurrencyCall::Leader { name: Blob(it.name.into()) }),
+        Request::Leader(it) => concurrency(ConcurrencyCall::Leader { name: it.name.into() }),
     }))
 }
 
 fn contender(name: bytes::Bytes, lease: i64) -> Result<Contender, Inexpressible> {
-    let contender = Some(Contender { name: Blob(name.into()), lease }).filter(|_| lease != 0);
+    let contender = Some(Contender { name: name.into(), lease }).filter(|_| lease != 0);
     contender.ok_or(Inexpressible("calls the lock or the election service without a lease"))
 }
 
@@ -109,11 +108,11 @@ pub(super) fn auth_call(request: AuthRequest) -> Option<AuthCall> {
             let Permission { key, range_end, right } = permission(it.perm?);
             AuthCall::RoleGrant { role: it.name, right, key, range_end }
         }
-        AuthRequest::RoleRevokePermission(it) => {
-            let key = Blob(it.key.into());
-            let range_end = Blob(it.range_end.into());
-            AuthCall::RoleRevoke { role: it.role, key, range_end }
-        }
+        AuthRequest::RoleRevokePermission(it) => AuthCall::RoleRevoke {
+            role: it.role,
+            key: it.key.into(),
+            range_end: it.range_end.into(),
+        },
         AuthRequest::UserGet(it) => AuthCall::UserGet { user: it.name },
         AuthRequest::UserList(_) => AuthCall::UserList,
         AuthRequest::RoleGet(it) => AuthCall::RoleGet { role: it.role },
@@ -127,8 +126,8 @@ pub fn watch_call(create: pb::WatchCreateRequest) -> Watch {
     Watch {
         no_put: create.filters.contains(&(FilterType::Noput as i32)),
         no_delete: create.filters.contains(&(FilterType::Nodelete as i32)),
-        key: Blob(create.key.into()),
-        range_end: Blob(create.range_end.into()),
+        key: create.key.into(),
+        range_end: create.range_end.into(),
         start_revision: create.start_revision,
         progress_notify: create.progress_notify,
         prev_kv: create.prev_kv,
@@ -152,8 +151,8 @@ pub(super) fn alarm_call(request: &pb::AlarmRequest) -> Option<Call> {
 
 pub(super) fn put_call(put: pb::PutRequest) -> Put {
     Put {
-        key: Blob(put.key.into()),
-        value: Blob(put.value.into()),
+        key: put.key.into(),
+        value: put.value.into(),
         lease: put.lease,
         prev_kv: put.prev_kv,
         ignore_value: put.ignore_value,
@@ -163,8 +162,8 @@ pub(super) fn put_call(put: pb::PutRequest) -> Put {
 
 pub(super) fn delete_call(delete: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange {
-        key: Blob(delete.key.into()),
-        range_end: Blob(delete.range_end.into()),
+        key: delete.key.into(),
+        range_end: delete.range_end.into(),
         prev_kv: delete.prev_kv,
     }
 }
@@ -185,8 +184,8 @@ pub fn range_call(range: pb::RangeRequest) -> Range {
         wire::SortTarget::Value => SortTarget::Value,
     };
     Range {
-        key: Blob(range.key.into()),
-        range_end: Blob(range.range_end.into()),
+        key: range.key.into(),
+        range_end: range.range_end.into(),
         limit: range.limit,
         revision: range.revision,
         sort_order,
@@ -233,7 +232,7 @@ fn compare(compare: pb::Compare) -> Compare {
         (CompareTarget::Version, Some(TargetUnion::Version(it))) => Target::Version(it),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(it))) => Target::Create(it),
         (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Mod(it),
-        (CompareTarget::Value, Some(TargetUnion::Value(it))) => Target::Value(Blob(it.into())),
+        (CompareTarget::Value, Some(TargetUnion::Value(it))) => Target::Value(it.into()),
         (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(it),
         (CompareTarget::Version, _) => Target::Version(0),
         (CompareTarget::Create, _) => Target::Create(0),
@@ -241,7 +240,5 @@ fn compare(compare: pb::Compare) -> Compare {
         (CompareTarget::Value, _) => Target::Value(Blob::default()),
         (CompareTarget::Lease, _) => Target::Lease(0),
     };
-    let key = Blob(compare.key.into());
-    let range_end = Blob(compare.range_end.into());
-    Compare { key, range_end, operator, target }
+    Compare { key: compare.key.into(), range_end: compare.range_end.into(), operator, target }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use detcd::api::AuthRequest;
+use detcd::proto::raftpb::ConfChangeType as Kind;
 use detcd::proto::{etcdserverpb as pb, raftpb, v2pb};
 use detsim_record::{Call, Caller, Command, MemberEntry, MembershipChange, Release};
 use prost::Message as _;
@@ -20,10 +21,16 @@ pub struct Decoded {
     pub caller: Option<Box<Caller>>,
 }
 
+impl Decoded {
+    fn of(command: Command, id: u64) -> Decoded {
+        Decoded { command, id, caller: None }
+    }
+}
+
 /// Decodes a normal entry: empty, an `InternalRaftRequest`, or an old member's v2 request.
 pub fn decode_normal(data: &Bytes) -> Decoded {
     if data.is_empty() {
-        return Decoded { command: Command::TermStart, id: 0, caller: None };
+        return Decoded::of(Command::TermStart, 0);
     }
     let Ok(mut request) = pb::InternalRaftRequest::decode(data.clone()) else {
         return decode_v2(data);
@@ -36,21 +43,18 @@ pub fn decode_normal(data: &Bytes) -> Decoded {
 }
 
 fn decode_v2(data: &Bytes) -> Decoded {
-    match v2pb::Request::decode(data.clone()) {
-        Ok(request) => {
-            let command =
-                v2_attributes(&request).or_else(|| v2_version(&request)).unwrap_or_else(|| {
-                    let what = format!("v2 {} {}", request.method(), request.path());
-                    Command::Internal { what }
-                });
-            Decoded { command, id: request.id(), caller: None }
+    let request = match v2pb::Request::decode(data.clone()) {
+        Ok(request) => request,
+        Err(error) => {
+            return Decoded::of(Command::Internal { what: format!("unreadable: {error}") }, 0);
         }
-        Err(error) => Decoded {
-            command: Command::Internal { what: format!("unreadable: {error}") },
-            id: 0,
-            caller: None,
-        },
-    }
+    };
+    let other =
+        || Command::Internal { what: format!("v2 {} {}", request.method(), request.path()) };
+    Decoded::of(
+        v2_attributes(&request).or_else(|| v2_version(&request)).unwrap_or_else(other),
+        request.id(),
+    )
 }
 
 fn v2_version(request: &v2pb::Request) -> Option<Command> {
@@ -91,7 +95,6 @@ struct Context {
 
 /// The requested membership change; `None` for an update without a readable context.
 fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
-    use raftpb::ConfChangeType as Kind;
     let member = change.node_id();
     if change.r#type() == Kind::ConfChangeRemoveNode {
         return Some(MembershipChange::Remove(member));
@@ -118,16 +121,11 @@ fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
 
 /// Decodes a configuration change into a description and a membership change.
 pub fn decode_conf_change(data: &Bytes) -> Decoded {
-    use raftpb::ConfChangeType as Kind;
     let change = match raftpb::ConfChange::decode(data.clone()) {
         Ok(change) => change,
         Err(error) => {
             let what = format!("unreadable: {error}");
-            return Decoded {
-                command: Command::ConfChange { what, change: None },
-                id: 0,
-                caller: None,
-            };
+            return Decoded::of(Command::ConfChange { what, change: None }, 0);
         }
     };
     let verb = match change.r#type() {
@@ -138,43 +136,20 @@ pub fn decode_conf_change(data: &Bytes) -> Decoded {
     };
     let what = format!("{verb} {:x}", change.node_id());
     let command = Command::ConfChange { what, change: membership_change(&change) };
-    Decoded { command, id: change.id(), caller: None }
+    Decoded::of(command, change.id())
 }
 
 fn command(mut request: pb::InternalRaftRequest) -> Command {
-    if let Some(change) = take_auth_change(&mut request).and_then(auth_call) {
-        return Command::Client(Call::Auth(Box::new(change)));
-    }
-    if let Some(put) = request.put {
-        return Command::Client(Call::Put(put_call(put)));
-    }
-    if let Some(txn) = request.txn {
-        return Command::Client(Call::Txn(Box::new(txn_call(txn))));
-    }
-    if let Some(delete) = request.delete_range {
-        return Command::Client(Call::DeleteRange(delete_call(delete)));
-    }
-    if let Some(range) = request.range {
-        return Command::Client(Call::Range(range_call(*range)));
-    }
-    if let Some(compact) = request.compaction {
-        let pb::CompactionRequest { revision, physical } = compact;
-        return Command::Client(Call::Compact { revision, physical });
-    }
-    if let Some(grant) = request.lease_grant {
-        return Command::Client(Call::LeaseGrant { id: grant.id, ttl_s: grant.ttl });
-    }
-    if let Some(revoke) = request.lease_revoke {
-        return Command::Client(Call::LeaseRevoke { id: revoke.id });
-    }
-    if let Some(call) = request.alarm.as_ref().and_then(alarm_call) {
+    if let Some(call) = take_call(&mut request) {
         return Command::Client(call);
     }
     if let Some(set) = request.cluster_member_attr_set {
         let attributes = set.member_attributes.unwrap_or_default();
-        let name = attributes.name;
-        let client_urls = attributes.client_urls;
-        return Command::Attributes { member: set.member_id, name, client_urls };
+        return Command::Attributes {
+            member: set.member_id,
+            name: attributes.name,
+            client_urls: attributes.client_urls,
+        };
     }
     if let Some(minor) = request.cluster_version_set.and_then(|it| Release::minor_of(&it.ver)) {
         return Command::ClusterVersion(minor);
@@ -191,6 +166,29 @@ fn command(mut request: pb::InternalRaftRequest) -> Command {
         None => "request of another service".to_owned(),
     };
     Command::Internal { what }
+}
+
+/// Takes the client call out of an entry, if the entry holds one.
+fn take_call(request: &mut pb::InternalRaftRequest) -> Option<Call> {
+    Some(if let Some(change) = take_auth_change(request).and_then(auth_call) {
+        Call::Auth(Box::new(change))
+    } else if let Some(put) = request.put.take() {
+        Call::Put(put_call(put))
+    } else if let Some(txn) = request.txn.take() {
+        txn_call(txn).into()
+    } else if let Some(delete) = request.delete_range.take() {
+        Call::DeleteRange(delete_call(delete))
+    } else if let Some(range) = request.range.take() {
+        Call::Range(range_call(*range))
+    } else if let Some(compact) = &request.compaction {
+        Call::Compact { revision: compact.revision, physical: compact.physical }
+    } else if let Some(grant) = &request.lease_grant {
+        Call::LeaseGrant { id: grant.id, ttl_s: grant.ttl }
+    } else if let Some(revoke) = &request.lease_revoke {
+        Call::LeaseRevoke { id: revoke.id }
+    } else {
+        alarm_call(request.alarm.as_ref()?)?
+    })
 }
 
 fn take_auth_change(request: &mut pb::InternalRaftRequest) -> Option<AuthRequest> {

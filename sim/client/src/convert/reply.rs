@@ -25,7 +25,7 @@ pub fn reply(response: Response) -> Option<Reply> {
                 id: r.id,
                 ttl_s: r.ttl,
                 granted_ttl_s: r.granted_ttl,
-                keys: r.keys.into_iter().map(|key| Blob(key.into())).collect(),
+                keys: r.keys.into_iter().map(Blob::from).collect(),
             };
             (r.header, body)
         }
@@ -63,13 +63,11 @@ pub fn reply(response: Response) -> Option<Reply> {
         Response::Downgrade(r) => (r.header, Body::Downgrade { version: r.version }),
         Response::Auth(mut response) => (response.header_mut().take(), auth(response)),
         Response::Lock(r) => {
-            (r.header, Body::Acquired { key: Blob(r.key.into()), create_revision: None })
+            (r.header, Body::Acquired { key: r.key.into(), create_revision: None })
         }
         Response::Campaign(r) => {
             let leader = r.leader.unwrap_or_default();
-            let key = Blob(leader.key.into());
-            let create_revision = Some(leader.rev);
-            (r.header, Body::Acquired { key, create_revision })
+            (r.header, Body::Acquired { key: leader.key.into(), create_revision: Some(leader.rev) })
         }
         Response::Leader(r) => (r.header, Body::Leader(Box::new(key_value(r.kv?)))),
         Response::Unlock(r) => (r.header, Body::Concurrency),
@@ -100,7 +98,7 @@ pub(super) fn permission(granted: authpb::Permission) -> Permission {
         authpb::permission::Type::Write => Right::Write,
         authpb::permission::Type::Readwrite => Right::ReadWrite,
     };
-    Permission { key: Blob(granted.key.into()), range_end: Blob(granted.range_end.into()), right }
+    Permission { key: granted.key.into(), range_end: granted.range_end.into(), right }
 }
 
 /// Converts a list of active alarms.
@@ -167,8 +165,8 @@ pub fn header(header: Option<pb::ResponseHeader>) -> Header {
 /// A key with its value and counters.
 pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
-        key: Blob(kv.key.into()),
-        value: Blob(kv.value.into()),
+        key: kv.key.into(),
+        value: kv.value.into(),
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,
         version: kv.version,

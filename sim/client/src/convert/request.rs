@@ -1,13 +1,15 @@
 //! Converts the calls that the history records to etcd's protobuf requests.
 
+use bytes::Bytes;
 use detcd::api::{AuthRequest, Request};
 use detcd::member::io::{StreamKind, StreamMessage};
-use detcd::proto::authpb::{Permission, permission::Type};
+use detcd::proto::authpb::Permission;
 use detcd::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use detcd::proto::{v3electionpb, v3lockpb};
+use detcd_wire::grpc;
 use detsim_record::{
-    Alarm, AlarmEntry, AuthCall, Call, Compare, ConcurrencyCall, Contender, DeleteRange, Operator,
-    Put, Range, Right, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
+    Alarm, AlarmEntry, AuthCall, Call, Compare, ConcurrencyCall, Contender, DeleteRange, Put,
+    Range, Target, Txn, TxnOp, Watch,
 };
 
 /// How a call reaches a member.
@@ -25,8 +27,7 @@ pub enum Shape {
 pub fn shape(call: &Call) -> Shape {
     let request = match call {
         Call::Range(range) if range.streamed => {
-            let message = StreamMessage::Range(range_request(range));
-            return Shape::Stream(StreamKind::Range, Box::new(message));
+            return Shape::stream(StreamKind::Range, StreamMessage::Range(range_request(range)));
         }
         Call::Range(range) => Request::Range(range_request(range)),
         Call::Put(put) => Request::Put(put_request(put)),
@@ -70,40 +71,62 @@ pub fn shape(call: &Call) -> Shape {
             action: *action as i32,
             version: version.clone(),
         }),
-        Call::Authenticate { user, password } => {
-            let name = user.clone();
-            let password = password.clone();
-            Request::Authenticate(pb::AuthenticateRequest { name, password })
-        }
-        Call::Auth(requested) => Request::Auth(Box::new(auth_request(requested))),
+        Call::Authenticate { user, password } => Request::Authenticate(pb::AuthenticateRequest {
+            name: user.clone(),
+            password: password.clone(),
+        }),
+        Call::Auth(requested) => Request::Auth(Box::new(auth_request((**requested).clone()))),
         Call::Concurrency(requested) => return concurrency_request(requested),
         Call::Http { path } => return Shape::Page(path.clone()),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
-        Call::Snapshot { .. } => return snapshot_request(),
+        Call::Snapshot { .. } => {
+            return Shape::stream(
+                StreamKind::Snapshot,
+                StreamMessage::Snapshot(pb::SnapshotRequest {}),
+            );
+        }
         &Call::LeaseKeepAlive { id } => {
             let message = StreamMessage::KeepAlive(pb::LeaseKeepAliveRequest { id });
-            return Shape::Stream(StreamKind::KeepAlive, Box::new(message));
+            return Shape::stream(StreamKind::KeepAlive, message);
         }
         Call::Watch(watch) => {
-            let message = StreamMessage::Watch(watch_request(watch));
-            return Shape::Stream(StreamKind::Watch, Box::new(message));
+            return Shape::stream(StreamKind::Watch, StreamMessage::Watch(watch_request(watch)));
         }
     };
     Shape::Unary(Box::new(request))
 }
 
-fn snapshot_request() -> Shape {
-    Shape::Stream(StreamKind::Snapshot, Box::new(StreamMessage::Snapshot(pb::SnapshotRequest {})))
+impl Shape {
+    fn stream(kind: StreamKind, first: StreamMessage) -> Shape {
+        Shape::Stream(kind, Box::new(first))
+    }
+
+    /// The path of the gRPC method, and the first message with gRPC's prefix. Returns `None` for a GET.
+    pub(crate) fn encode(&self) -> Option<(&'static str, Bytes)> {
+        match self {
+            Shape::Page(_) => None,
+            Shape::Unary(request) => {
+                let question = grpc::question(request);
+                Some((question.path, question.message))
+            }
+            Shape::Stream(_, message) => {
+                let (method, bytes) = grpc::encode_message(message);
+                Some((method.path, bytes))
+            }
+        }
+    }
 }
 
 fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
     let name = requested.name().0.to_bytes();
     let value = requested.value().map(|value| value.0.to_bytes()).unwrap_or_default();
     let leader = |contender: &Contender, rev: i64| {
-        let name = contender.name.0.to_bytes();
-        let key = contender.key().0.to_bytes();
-        let lease = contender.lease;
-        Some(v3electionpb::LeaderKey { name, key, rev, lease })
+        Some(v3electionpb::LeaderKey {
+            name: contender.name.0.to_bytes(),
+            key: contender.key().0.to_bytes(),
+            rev,
+            lease: contender.lease,
+        })
     };
     Shape::Unary(Box::new(match requested {
         ConcurrencyCall::Lock(it) => Request::Lock(v3lockpb::LockRequest { name, lease: it.lease }),
@@ -124,69 +147,54 @@ fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
         ConcurrencyCall::Leader { .. } => Request::Leader(v3electionpb::LeaderRequest { name }),
         ConcurrencyCall::Observe { .. } => {
             let message = StreamMessage::Observe(v3electionpb::LeaderRequest { name });
-            return Shape::Stream(StreamKind::Observe, Box::new(message));
+            return Shape::stream(StreamKind::Observe, message);
         }
     }))
 }
 
-fn auth_request(requested: &AuthCall) -> AuthRequest {
-    let both = |one: &String, other: &String| (one.clone(), other.clone());
-    match requested {
+fn auth_request(call: AuthCall) -> AuthRequest {
+    match call {
         AuthCall::Enable => AuthRequest::Enable(pb::AuthEnableRequest {}),
         AuthCall::Disable => AuthRequest::Disable(pb::AuthDisableRequest {}),
         AuthCall::Status => AuthRequest::Status(pb::AuthStatusRequest {}),
-        AuthCall::UserAdd { user, password } => {
-            let (name, password) = both(user, password);
-            let rest = pb::AuthUserAddRequest::default();
-            AuthRequest::UserAdd(pb::AuthUserAddRequest { name, password, ..rest })
+        AuthCall::UserAdd { user: name, password } => {
+            AuthRequest::UserAdd(pb::AuthUserAddRequest { name, password, ..Default::default() })
         }
-        AuthCall::UserDelete { user } => {
-            AuthRequest::UserDelete(pb::AuthUserDeleteRequest { name: user.clone() })
+        AuthCall::UserDelete { user: name } => {
+            AuthRequest::UserDelete(pb::AuthUserDeleteRequest { name })
         }
-        AuthCall::UserPassword { user, password } => {
-            let (name, password) = both(user, password);
-            let rest = pb::AuthUserChangePasswordRequest::default();
-            let request = pb::AuthUserChangePasswordRequest { name, password, ..rest };
-            AuthRequest::UserChangePassword(request)
+        AuthCall::UserPassword { user: name, password } => {
+            AuthRequest::UserChangePassword(pb::AuthUserChangePasswordRequest {
+                name,
+                password,
+                ..Default::default()
+            })
         }
         AuthCall::UserGrant { user, role } => {
-            let (user, role) = both(user, role);
             AuthRequest::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role })
         }
-        AuthCall::UserRevoke { user, role } => {
-            let (name, role) = both(user, role);
+        AuthCall::UserRevoke { user: name, role } => {
             AuthRequest::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role })
         }
-        AuthCall::UserGet { user } => {
-            AuthRequest::UserGet(pb::AuthUserGetRequest { name: user.clone() })
-        }
+        AuthCall::UserGet { user: name } => AuthRequest::UserGet(pb::AuthUserGetRequest { name }),
         AuthCall::UserList => AuthRequest::UserList(pb::AuthUserListRequest {}),
-        AuthCall::RoleGet { role } => {
-            AuthRequest::RoleGet(pb::AuthRoleGetRequest { role: role.clone() })
-        }
+        AuthCall::RoleGet { role } => AuthRequest::RoleGet(pb::AuthRoleGetRequest { role }),
         AuthCall::RoleList => AuthRequest::RoleList(pb::AuthRoleListRequest {}),
-        AuthCall::RoleAdd { role } => {
-            AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name: role.clone() })
-        }
+        AuthCall::RoleAdd { role: name } => AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name }),
         AuthCall::RoleDelete { role } => {
-            AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role: role.clone() })
+            AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role })
         }
-        AuthCall::RoleGrant { role, right, key, range_end } => {
-            let perm_type = match right {
-                Right::Read => Type::Read,
-                Right::Write => Type::Write,
-                Right::ReadWrite => Type::Readwrite,
-            } as i32;
-            let key = key.0.to_bytes();
-            let range_end = range_end.0.to_bytes();
-            AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
-                name: role.clone(),
-                perm: Some(Permission { perm_type, key, range_end }),
-            })
+        AuthCall::RoleGrant { role: name, right, key, range_end } => {
+            let perm = Some(Permission {
+                perm_type: right as i32,
+                key: key.0.to_bytes(),
+                range_end: range_end.0.to_bytes(),
+            });
+            AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm })
         }
         AuthCall::RoleRevoke { role, key, range_end } => {
             AuthRequest::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
-                role: role.clone(),
+                role,
                 key: key.0.to_bytes(),
                 range_end: range_end.0.to_bytes(),
             })
@@ -207,26 +215,13 @@ fn alarm_request(entry: AlarmEntry, action: AlarmAction) -> Request {
 }
 
 fn range_request(range: &Range) -> pb::RangeRequest {
-    use pb::range_request as wire;
-    let sort_order = match range.sort_order {
-        SortOrder::None => wire::SortOrder::None,
-        SortOrder::Ascend => wire::SortOrder::Ascend,
-        SortOrder::Descend => wire::SortOrder::Descend,
-    };
-    let sort_target = match range.sort_target {
-        SortTarget::Key => wire::SortTarget::Key,
-        SortTarget::Version => wire::SortTarget::Version,
-        SortTarget::Create => wire::SortTarget::Create,
-        SortTarget::Mod => wire::SortTarget::Mod,
-        SortTarget::Value => wire::SortTarget::Value,
-    };
     pb::RangeRequest {
         key: range.key.0.to_bytes(),
         range_end: range.range_end.0.to_bytes(),
         limit: range.limit,
         revision: range.revision,
-        sort_order: sort_order as i32,
-        sort_target: sort_target as i32,
+        sort_order: range.sort_order as i32,
+        sort_target: range.sort_target as i32,
         serializable: range.serializable,
         keys_only: range.keys_only,
         count_only: range.count_only,
@@ -277,13 +272,8 @@ fn request_op(op: &TxnOp) -> pb::RequestOp {
 }
 
 fn compare(compare: &Compare) -> pb::Compare {
-    use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-    let result = match compare.operator {
-        Operator::Equal => CompareResult::Equal,
-        Operator::Greater => CompareResult::Greater,
-        Operator::Less => CompareResult::Less,
-        Operator::NotEqual => CompareResult::NotEqual,
-    };
+    use pb::compare::{CompareTarget, TargetUnion};
+
     let (target, union) = match &compare.target {
         Target::Version(version) => (CompareTarget::Version, TargetUnion::Version(*version)),
         Target::Create(revision) => (CompareTarget::Create, TargetUnion::CreateRevision(*revision)),
@@ -292,7 +282,7 @@ fn compare(compare: &Compare) -> pb::Compare {
         Target::Lease(lease) => (CompareTarget::Lease, TargetUnion::Lease(*lease)),
     };
     pb::Compare {
-        result: result as i32,
+        result: compare.operator as i32,
         target: target as i32,
         key: compare.key.0.to_bytes(),
         range_end: compare.range_end.0.to_bytes(),

@@ -181,3 +181,17 @@ fn a_message_without_events_is_progress_unless_it_creates_or_cancels() {
     assert!(!message(true, false).progress);
     assert!(!message(false, true).progress);
 }
+
+/// `convert::shape` casts these enums, so their variants must be in the order of etcd's API.
+#[test]
+fn enums_have_the_numbers_of_the_api() {
+    use SortTarget::{Create, Key, Mod, Value, Version};
+    use detsim_record::Right;
+
+    let orders = [SortOrder::None, SortOrder::Ascend, SortOrder::Descend];
+    let operators = [Operator::Equal, Operator::Greater, Operator::Less, Operator::NotEqual];
+    assert_eq!(orders.map(|order| order as i32), [0, 1, 2]);
+    assert_eq!([Key, Version, Create, Mod, Value].map(|target| target as i32), [0, 1, 2, 3, 4]);
+    assert_eq!(operators.map(|operator| operator as i32), [0, 1, 2, 3]);
+    assert_eq!([Right::Read, Right::Write, Right::ReadWrite].map(|right| right as i32), [0, 1, 2]);
+}

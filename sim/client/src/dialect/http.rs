@@ -120,17 +120,26 @@ impl Habits {
         }
         let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
         let mut habits = Habits { dialect, carrier, host, greeting };
-        let purpose = Purpose::Page;
-        let fields = Fields::new();
-        habits.send(Request { purpose, method, path, fields, body, timeout: None }, out);
+        habits.send(
+            Request {
+                purpose: Purpose::Page,
+                method,
+                path,
+                fields: Fields::new(),
+                body,
+                timeout: None,
+            },
+            out,
+        );
         habits
     }
 
     /// Checks the status of the first response.
     pub fn greeted(&self, status: u16) -> Result<(), String> {
-        match self.greeting.contains(&status) {
-            true => Ok(()),
-            false => Err(format!("a request gets status {status}, not {:?}", self.greeting)),
+        if self.greeting.contains(&status) {
+            Ok(())
+        } else {
+            Err(format!("a request gets status {status}, not {:?}", self.greeting))
         }
     }
 

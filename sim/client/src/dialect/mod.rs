@@ -45,7 +45,7 @@ impl Dialect {
     }
 
     fn one_in(&mut self, count: u64) -> bool {
-        self.stream.below(count) == 0
+        self.stream.one_in(count)
     }
 
     /// Cuts bytes into one to three parts, none of them empty unless all is.

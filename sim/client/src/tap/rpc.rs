@@ -141,9 +141,12 @@ impl Rpc {
             |watch: &OpenWatch| !watch.is_created && (id == TO_ALL || [0, id].contains(&watch.id));
         let answered =
             self.watches.iter().find(|it| created && is_answered(it)).map(|it| it.open.id);
-        let is_recipient = |watch: &OpenWatch| match created {
-            true => Some(watch.open.id) == answered,
-            false => watch.is_created && (watch.id == id || id == TO_ALL),
+        let is_recipient = |watch: &OpenWatch| {
+            if created {
+                Some(watch.open.id) == answered
+            } else {
+                watch.is_created && (watch.id == id || id == TO_ALL)
+            }
         };
         let message = convert::watch_message(response);
         for watch in self.watches.iter_mut().filter(|it| is_recipient(it)) {

@@ -116,7 +116,7 @@ struct Lasting {
 /// The active faults, and the changes since the last nemesis event.
 #[derive(Debug, Default)]
 pub struct ActiveFaults {
-    faults: u32,
+    next_id: u32,
     lasting: Vec<Lasting>,
     fault_events: Vec<FaultEvent>,
 }
@@ -173,10 +173,8 @@ impl ActiveFaults {
                 lasting.left.push((target, before));
             }
             None => {
-                let id = self.faults;
-                self.faults += 1;
                 self.lasting.push(Lasting {
-                    id,
+                    id: self.next_id,
                     what,
                     begun: vec![target],
                     left: vec![(target, before)],
@@ -184,6 +182,7 @@ impl ActiveFaults {
                     effect: Effect::new(),
                     is_new: true,
                 });
+                self.next_id += 1;
             }
         }
     }

@@ -129,14 +129,13 @@ impl Control<'_> {
         let at = known.unwrap_or_else(|| {
             let peer_urls = origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect();
             self.cluster.generations.origins.push(origin);
-            let entered = Vec::new();
             let content = self.cluster.generations.contents.get(&saved).cloned();
             self.history.restored.push(Restored {
                 saved,
                 bumped,
                 founders,
                 peer_urls,
-                entered,
+                entered: Vec::new(),
                 content,
             });
             self.cluster.generations.origins.len() - 1
@@ -151,9 +150,12 @@ impl Control<'_> {
         let member = &mut self.cluster[index];
         (member.disk.data, member.restart) = (Data::Intact, Restart::ByScript);
         (member.disk.is_volatile, member.disk.is_initialized) = (false, true);
-        let role = Role::Voter;
-        let join = Join::Joined;
-        member.membership = Membership { role, join, is_leaving: false, ..member.membership };
+        member.membership = Membership {
+            role: Role::Voter,
+            join: Join::Joined,
+            is_leaving: false,
+            ..member.membership
+        };
         // Its next start uses the flags of a first start.
         member.launch = None;
         self.cluster.mark_outside(names, at + 1);
@@ -187,23 +189,21 @@ impl Control<'_> {
     pub fn begin_in_generation(&mut self, member: MemberIndex, launch: &Launch) {
         let listed = launch.flag("initial-cluster").unwrap_or_default();
         let joins = launch.flag("initial-cluster-state") == Some("existing");
-        let generation = match joins {
-            true => self.joined_generation(member, listed),
-            false => {
-                let token = launch.flag("initial-cluster-token");
-                // A sidecar may have restored a cluster under the ID that these flags give.
-                let mut directories = self.cluster[member].disk.directories.iter();
-                let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
-                let predicate = |origin: &Origin| match origin.cluster {
-                    Some(_) => origin.cluster == first,
-                    None => {
-                        origin.initial_cluster == entries(listed)
-                            && origin.token.as_deref() == token
-                    }
-                };
-                let restored = self.cluster.generations.origins.iter().rposition(predicate);
-                restored.map_or(self.first_generation(), |at| at + 1)
-            }
+        let generation = if joins {
+            self.joined_generation(member, listed)
+        } else {
+            let token = launch.flag("initial-cluster-token");
+            // A sidecar may have restored a cluster under the ID that these flags give.
+            let mut directories = self.cluster[member].disk.directories.iter();
+            let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
+            let predicate = |origin: &Origin| match origin.cluster {
+                Some(_) => origin.cluster == first,
+                None => {
+                    origin.initial_cluster == entries(listed) && origin.token.as_deref() == token
+                }
+            };
+            let restored = self.cluster.generations.origins.iter().rposition(predicate);
+            restored.map_or(self.first_generation(), |at| at + 1)
         };
         if generation != self.cluster[member].membership.generation {
             self.enter(member, generation);

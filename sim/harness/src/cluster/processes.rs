@@ -142,9 +142,10 @@ impl Control<'_> {
             self.cluster[index].restart = Restart::ByScript;
             return Ok(());
         }
-        let launch = match is_new {
-            true => launch(self.world, &self.cluster.members, index, &[Flag::existing()], true),
-            false => self.launch_again(index),
+        let launch = if is_new {
+            launch(self.world, &self.cluster.members, index, &[Flag::existing()], true)
+        } else {
+            self.launch_again(index)
         };
         self.start_process(index, launch)?;
         self.note_start(index, is_new);
@@ -208,9 +209,10 @@ impl Control<'_> {
         };
         if !recorded.is_orderly_stop() {
             member.process = Process::Exited(self.history.exits.len());
-            match member.is_app() {
-                true => self.app_exited(&mut recorded),
-                false => self.server_exited(&mut recorded),
+            if member.is_app() {
+                self.app_exited(&mut recorded)
+            } else {
+                self.server_exited(&mut recorded)
             }
         }
         self.history.exits.push(recorded);

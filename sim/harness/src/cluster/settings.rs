@@ -18,9 +18,10 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
         world.releases().into_iter().flatten().next().filter(|_| process.minor().is_none());
     process.flags.extend(beside.map(|it| ("compat-version".to_owned(), format!("3.{}", it.minor))));
     process.settings = settings(&process, &history.settings);
-    history.settings = match history.processes.is_empty() {
-        true => process.settings.clone(),
-        false => covering(&history.settings, &process.settings),
+    history.settings = if history.processes.is_empty() {
+        process.settings.clone()
+    } else {
+        covering(&history.settings, &process.settings)
     };
     history.processes.push(process);
 }

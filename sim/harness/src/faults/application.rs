@@ -164,10 +164,6 @@ fn choose<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a 
     (!all.is_empty()).then(|| *strike.stream.pick(&all))
 }
 
-fn links(strike: &Strike<'_>, host: MemberIndex) -> Sides {
-    strike.view.sides(&[host], &strike.view.others(&[host]), Direction::Both)
-}
-
 fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
     vec![
         (from, Action::Partition(sides.clone(), MessageClass::All)),
@@ -185,8 +181,8 @@ fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Par
 /// Cuts an application off. In half of the faults, its connections do not survive that.
 fn isolate(strike: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
     match *strike.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
-        None => cut(&links(strike, host), NOW, lasts),
-        Some(reset) => sever(&links(strike, host), NOW, reset, lasts),
+        None => cut(&strike.view.links_of(&[host]), NOW, lasts),
+        Some(reset) => sever(&strike.view.links_of(&[host]), NOW, reset, lasts),
     }
 }
 
@@ -203,13 +199,10 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
     match strike.word("then") {
         "silence" => sever(&back, from, late, late),
         "delay" => cut(&back, from, late),
-        "crash" => [
-            vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())],
-            sever(&back, from, COMMIT, COMMIT),
-        ]
-        .concat(),
-        "kill" => {
-            strike.members = vec![caller.host];
+        then @ ("crash" | "kill") => {
+            if then == "kill" {
+                strike.members = vec![caller.host];
+            }
             let crash = vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())];
             [crash, sever(&back, from, COMMIT, COMMIT)].concat()
         }
@@ -248,7 +241,7 @@ fn broken_watch(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose(strike, |it| it.is_watching) else { return Vec::new() };
     let until = strike.lasts + 3 * COMMIT;
     let reset = *strike.stream.pick(&[NOW, until]);
-    let mut parts = sever(&links(strike, caller.host), NOW, reset, until);
+    let mut parts = sever(&strike.view.links_of(&[caller.host]), NOW, reset, until);
     // A watch can still begin at the compacted revision, so one write would not be enough.
     parts.extend([(strike.lasts, sent(tick())), (strike.lasts, sent(tick()))]);
     let compact = Request::Compact { revision: None, physical: false };
@@ -262,7 +255,7 @@ fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
         return Vec::new();
     };
     let member = *strike.stream.pick(&caller.members);
-    cut(&links(strike, member), NOW, strike.lasts)
+    cut(&strike.view.links_of(&[member]), NOW, strike.lasts)
 }
 
 fn stale_member(strike: &mut Strike<'_>) -> Parts {
@@ -278,7 +271,7 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
     let away =
         |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);
     [
-        cut(&links(strike, stale), NOW, strike.lasts),
+        cut(&strike.view.links_of(&[stale]), NOW, strike.lasts),
         sever(&away(&[stale]), NOW, NOW, turn),
         vec![(turn * 3 / 4, sent_to(strike.view.named(&others).pop(), tick()))],
         sever(&away(&others), turn, turn, strike.lasts),

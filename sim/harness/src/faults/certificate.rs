@@ -53,9 +53,11 @@ fn reissue(
             certificate.valid = validity(control.world.now(), lifetime);
             let other = by.map(|name| Box::new(known.authorities[name].clone()));
             certificate.issuer = other.or(certificate.issuer);
-            let path = path.clone();
-            let key_path = key_path.clone();
-            renewed.push(Installed::Certificate { path, key_path, certificate });
+            renewed.push(Installed::Certificate {
+                path: path.clone(),
+                key_path: key_path.clone(),
+                certificate,
+            });
         }
     }
     let has_any = !renewed.is_empty();

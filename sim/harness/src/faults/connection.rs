@@ -2,7 +2,7 @@
 
 use detsim_language::ast::{Action, Sides};
 use detsim_language::capability::Capability;
-use detsim_language::fault::{Fault, FaultEffect, FaultTarget, NetworkFault};
+use detsim_language::fault::{End, Fault, FaultEffect, FaultTarget, NetworkFault};
 use detsim_language::value::Parameter;
 use detsim_record::FaultKind;
 
@@ -12,10 +12,6 @@ use super::link::CLIENTS;
 use super::nemesis::{Aim, EVERY, NOW, Nemesis, Parts, Strike, TARGETS, choice};
 use super::partition::{DIRECTIONS, directed, nonempty};
 use crate::cluster::active_faults::ActiveFault;
-
-const BROKEN: &[FaultEffect] = &[FaultEffect::ConnectionBroken];
-const RESET: ActiveFault = ActiveFault::instant(FaultKind::Connection, BROKEN);
-const HALF_OPEN: ActiveFault = ActiveFault::instant(FaultKind::HalfOpen, BROKEN);
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
@@ -48,20 +44,26 @@ fn once(sides: Sides, action: fn(Sides) -> Action) -> Parts {
     Vec::from_iter(nonempty(sides).map(|sides| (NOW, action(sides))))
 }
 
-/// `reset SIDES`.
+/// Implements the statement `reset SIDES`.
 pub fn reset(sides: &mut Sides) -> Injection<'_> {
-    let injection = Injection::on_links(sides, |control, (from, to)| {
-        control.begin_fault_on(RESET, FaultTarget::Link(from, to));
-        control.world.inject(Fault::Network(NetworkFault::Reset { from, to }))
-    });
-    injection.called("connection reset")
+    break_connections(sides, FaultKind::Connection, |from, to| NetworkFault::Reset { from, to })
+        .called("connection reset")
 }
 
-/// `half-open SIDES`.
+/// Implements the statement `half-open SIDES`.
 pub fn half_open(sides: &mut Sides) -> Injection<'_> {
-    let injection = Injection::on_links(sides, |control, (from, to)| {
-        control.begin_fault_on(HALF_OPEN, FaultTarget::Link(from, to));
-        control.world.inject(Fault::Network(NetworkFault::HalfOpen { from, to }))
-    });
-    injection.called("half-open connection")
+    break_connections(sides, FaultKind::HalfOpen, |from, to| NetworkFault::HalfOpen { from, to })
+        .called("half-open connection")
+}
+
+fn break_connections(
+    sides: &mut Sides,
+    kind: FaultKind,
+    fault: fn(End, End) -> NetworkFault,
+) -> Injection<'_> {
+    Injection::on_links(sides, move |control, (from, to)| {
+        let active = ActiveFault::instant(kind, &[FaultEffect::ConnectionBroken]);
+        control.begin_fault_on(active, FaultTarget::Link(from, to));
+        control.world.inject(Fault::Network(fault(from, to)))
+    })
 }

@@ -102,10 +102,10 @@ fn draw(strike: &mut Strike<'_>) -> Action {
 pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_> {
     let given = Action::KillAt(targets.clone(), point);
     let mut injection = Injection::on_members(targets, move |control, member| {
-        match (point, control.source) {
-            (Some(_), Source::Statement) => control.omissions.awaits(member, &given),
-            (Some(_), Source::Schedule | Source::Supervisor) => {}
-            (None, _) => control.omissions.stop_awaiting(member),
+        if point.is_none() {
+            control.omissions.stop_awaiting(member);
+        } else if control.source == Source::Statement {
+            control.omissions.awaits(member, &given);
         }
         arm(control, member, point)
     });
@@ -177,9 +177,10 @@ fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>,
     let point = control.cluster[member].crash_point.take();
     control.omissions.stop_awaiting(member);
     control.end_member_fault(ARMED, member);
-    let (keyword, hit) = match point.is_some_and(|it| it.power) {
-        true => ("power-loss", control.cluster.host_of(member)),
-        false => ("kill", member),
+    let (keyword, hit) = if point.is_some_and(|it| it.power) {
+        ("power-loss", control.cluster.host_of(member))
+    } else {
+        ("kill", member)
     };
     (point, format!("{keyword} {}", control.cluster[hit].name))
 }

@@ -133,7 +133,7 @@ pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> 
     let inject = |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
         let to = hosts[0];
         let from = hosts[1];
-        let was = control.cluster[hosts[1]].clone();
+        let was = control.cluster[from].clone();
         if from == to {
             let what = format!("a disk cannot be a copy of itself: {}", was.name);
             return Err(WorldError::Harness(what));

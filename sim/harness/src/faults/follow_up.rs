@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::ast::{Action, Direction, Request, Sides};
+use detsim_language::ast::{Action, Request};
 use detsim_language::capability::Capability;
 use detsim_language::fault::MessageClass;
 use detsim_language::value::Parameter;
@@ -58,7 +58,7 @@ fn choose(strike: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
 /// Isolates members for the fault's duration. The reset drops the messages that TCP has kept for
 /// them: with those, they would catch up without a snapshot.
 fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
-    let sides: Sides = strike.view.sides(members, &strike.view.others(members), Direction::Both);
+    let sides = strike.view.links_of(members);
     vec![
         (from, Action::Partition(sides.clone(), MessageClass::All)),
         (from + strike.lasts, Action::Reset(sides.clone())),

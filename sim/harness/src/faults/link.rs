@@ -64,9 +64,10 @@ const NEMESES: &[Nemesis] = &[
 
 /// Gives some links the qualities that the nemesis has parameters for.
 fn draw(strike: &mut Strike<'_>) -> Parts {
-    let sides = match strike.chance("clients") {
-        true => (!strike.view.has_client_cuts).then(|| strike.client_links()),
-        false => strike.view.has_free_peer_links().then(|| strike.peer_links()),
+    let sides = if strike.chance("clients") {
+        (!strike.view.has_client_cuts).then(|| strike.client_links())
+    } else {
+        strike.view.has_free_peer_links().then(|| strike.peer_links())
     };
     let Some(sides) = sides.and_then(nonempty) else { return Vec::new() };
     let given = |of: Parameter| Some((of.name.to_owned(), strike.settings.get(of.name)?.clone()));

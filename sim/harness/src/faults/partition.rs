@@ -65,8 +65,7 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::PeerLinks, |strike| {
             let (role, direction) =
                 strike.word("way").split_once('-').expect("a way has two parts");
-            let members = strike.view.role(role, strike.stream);
-            let sides = strike.view.sides(&members, &strike.view.others(&members), Direction::Both);
+            let sides = strike.view.links_of(&strike.view.role(role, strike.stream));
             cut_for(strike.lasts, [directed(sides, direction)], MessageClass::All)
         }),
     Nemesis::new("flapping", "a member's links are cut and healed repeatedly")
@@ -118,7 +117,7 @@ fn cut_for(lasts: Duration, cuts: impl IntoIterator<Item = Sides>, class: Messag
 
 /// Which links a shape cuts.
 fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
-    let apart = |side: &[MemberIndex]| vec![view.sides(side, &view.others(side), Direction::Both)];
+    let apart = |side: &[MemberIndex]| vec![view.links_of(side)];
     let mut order = view.configured.clone();
     stream.shuffle(&mut order);
     let count = order.len();

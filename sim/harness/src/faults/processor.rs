@@ -35,9 +35,10 @@ pub fn processor(targets: &mut Targets, step: Duration) -> Injection<'_> {
 
 fn set(control: &mut Control<'_>, member: MemberIndex, step: Duration) -> Result<(), WorldError> {
     control.world.inject(Fault::Processor(member, step))?;
-    match step.is_zero() {
-        true => control.end_member_fault(SLOW, member),
-        false => control.begin_member_fault(SLOW, member),
+    if step.is_zero() {
+        control.end_member_fault(SLOW, member)
+    } else {
+        control.begin_member_fault(SLOW, member)
     }
     Ok(())
 }

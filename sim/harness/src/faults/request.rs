@@ -109,7 +109,7 @@ fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Dura
                 sent(Request::MemberAdd { member: member.clone(), learner: true, urls: None });
             let promote = sent(Request::MemberPromote { member });
             let mut parts = vec![(NOW, add)];
-            if stream.below(2) == 0 {
+            if stream.one_in(2) {
                 // Promoting a learner that has not started must be rejected.
                 parts.push((late, promote.clone()));
             }
@@ -162,7 +162,7 @@ fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
             let version = if action == DowngradeAction::Validate { DOWNGRADE } else { "" };
             vec![Request::Downgrade { action, version: version.to_owned() }]
         }
-        _ => vec![Request::MemberList { serializable: stream.below(4) == 0 }],
+        _ => vec![Request::MemberList { serializable: stream.one_in(4) }],
     };
     requests.into_iter().map(|request| (NOW, sent_to(via.clone(), request))).collect()
 }

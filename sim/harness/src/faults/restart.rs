@@ -129,9 +129,10 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
         // A member that a fault took down, or that systemd starts, has its previous flags.
         let is_service = control.source == Source::Supervisor && member.launch.is_some();
         let keeps_flags = member.restart == Restart::ByHeal || is_service;
-        let launch = match keeps_flags && flags.is_empty() && !wipe {
-            true => control.launch_again(index),
-            false => launch(control.world, &control.cluster.members, index, flags, wipe),
+        let launch = if keeps_flags && flags.is_empty() && !wipe {
+            control.launch_again(index)
+        } else {
+            launch(control.world, &control.cluster.members, index, flags, wipe)
         };
         let bootstraps = |flag: &Flag| {
             matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token")

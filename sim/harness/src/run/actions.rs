@@ -127,7 +127,7 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
         stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
     };
     let mut within = deadlines::stop(runner.election());
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
     let is_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
     let late = members.iter().filter(|it| runner.cluster[**it].is_stopping());

@@ -71,9 +71,10 @@ pub fn poll(runner: &mut Runner<'_>) {
         if is_replaced || !runner.cluster[member].is_up() {
             continue;
         }
-        match runner.world.status(member).ready {
-            true => begin(runner, member),
-            false => _ = state(runner).due.insert((now.after(POLL), index)),
+        if runner.world.status(member).ready {
+            begin(runner, member)
+        } else {
+            _ = state(runner).due.insert((now.after(POLL), index))
         }
     }
 }
@@ -125,7 +126,7 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
     let auth = |call| Call::Auth(Box::new(call));
     match (call, &reply.body) {
         (Call::Range(Range { revision: 0, .. }), _) => {
-            let mut calls = of_the_past(last_compaction(history), reply.header.revision);
+            let mut calls = historical_reads(last_compaction(history), reply.header.revision);
             // Status has the alarms too, and unlike their list it adds no entry to the log.
             calls.extend([
                 Call::LeaseLeases,
@@ -158,12 +159,15 @@ fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
 }
 
 /// Reads on both sides of a compaction and halfway to the newest revision, and a watch from there.
-fn of_the_past(compacted: i64, newest: i64) -> Vec<Call> {
+fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
     let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
     revisions.retain(|it| (2..=newest).contains(it));
-    let key = Blob::text("\0");
-    let range_end = Blob::text("\0");
-    let watch = Watch { key, range_end, start_revision: compacted, ..Watch::default() };
+    let watch = Watch {
+        key: Blob::UNBOUNDED,
+        range_end: Blob::UNBOUNDED,
+        start_revision: compacted,
+        ..Watch::default()
+    };
     let is_near = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
     revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
 }
@@ -179,8 +183,7 @@ fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Durat
     let op = if let Call::Watch(_) = call {
         watches::open(runner, member, call, &WatchEnd::After(WATCH), timeout)
     } else {
-        let (traffic, mut context) = runner.traffic();
-        traffic.invoke_detached(member, call, timeout, &mut context)
+        runner.invoke_detached(member, call, timeout)
     };
     state(runner).pending.insert(op);
 }
@@ -191,17 +194,8 @@ fn state<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
 
 /// A read of all keys. One of the past needs no quorum.
 pub fn all_keys(revision: i64) -> Call {
-    let key = Blob::text("\0");
-    let range_end = Blob::text("\0");
-    let serializable = revision > 0;
-    Call::Range(Range {
-        key,
-        range_end,
-        revision,
-        serializable,
-        limit: KEYS_MAX,
-        ..Range::default()
-    })
+    let all = Range::between(Blob::UNBOUNDED, Blob::UNBOUNDED);
+    Call::Range(Range { revision, serializable: revision > 0, limit: KEYS_MAX, ..all })
 }
 
 /// The revision of the last compaction that may have happened, or 1. A crash within a compaction

@@ -40,8 +40,7 @@ pub fn lookup(request: &Request) -> Option<Call> {
             alarm.member.as_ref().map(|_| Call::MemberList { linearizable: false })
         }
         Request::Compact { revision: None, .. } => {
-            let range = Range { key: Blob::text("\0"), count_only: true, ..Range::default() };
-            Some(Call::Range(range))
+            Some(Call::Range(Range { count_only: true, ..Range::get(Blob::UNBOUNDED) }))
         }
         _ => None,
     }
@@ -162,21 +161,17 @@ fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result
 
 /// The call of a request that needs no lookup.
 fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
-    let branch = |all: &[Request]| all.iter().map(|it| key_operation(runner, it)).collect();
     match request {
-        Request::Put { .. } | Request::Get { .. } | Request::Delete { .. } => {
-            match key_operation(runner, request) {
-                TxnOp::Range(range) => Call::Range(range),
-                TxnOp::Put(put) => Call::Put(put),
-                TxnOp::DeleteRange(delete) => Call::DeleteRange(delete),
-                TxnOp::Txn(txn) => Call::Txn(Box::new(txn)),
-            }
-        }
-        Request::Txn { compare, success, failure } => Call::Txn(Box::new(Txn {
-            compare: compare.iter().map(comparison).collect(),
-            success: branch(success),
-            failure: branch(failure),
-        })),
+        Request::Put { .. }
+        | Request::Get { .. }
+        | Request::Delete { .. }
+        | Request::Txn { .. } => match key_operation(runner, request) {
+            TxnOp::Range(range) => Call::Range(range),
+            TxnOp::Put(put) => Call::Put(put),
+            TxnOp::DeleteRange(delete) => Call::DeleteRange(delete),
+            TxnOp::Txn(txn) => txn.into(),
+        },
+
         Request::LeaseGrant { id, ttl_s } => Call::LeaseGrant { id: *id, ttl_s: *ttl_s },
         Request::LeaseRevoke { id } => Call::LeaseRevoke { id: *id },
         Request::LeaseKeepAlive { id } => Call::LeaseKeepAlive { id: *id },
@@ -217,10 +212,14 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
             revision: number_of(runner, revision),
             ..range(how)
         }),
-        Request::Txn { .. } => match plain_call(runner, request) {
-            Call::Txn(txn) => TxnOp::Txn(*txn),
-            _ => unreachable!("a transaction is called as one"),
-        },
+        Request::Txn { compare, success, failure } => {
+            let branch = |all: &[Request]| all.iter().map(|it| key_operation(runner, it)).collect();
+            TxnOp::Txn(Txn {
+                compare: compare.iter().map(comparison).collect(),
+                success: branch(success),
+                failure: branch(failure),
+            })
+        }
         Request::Delete { key, extent, prev_kv } => TxnOp::DeleteRange(DeleteRange {
             key: Blob::text(key),
             range_end: range_end(key, extent),
@@ -264,21 +263,11 @@ fn sized(value: &str, size: u64) -> Blob {
 }
 
 /// The extent's exclusive end, as etcd's `range_end`.
-pub fn range_end(key: &str, extent: &Extent) -> Blob {
+fn range_end(key: &str, extent: &Extent) -> Blob {
     match extent {
         Extent::Key => Blob::default(),
         Extent::To(end) => Blob::text(end),
-        Extent::Prefix => {
-            let mut end = key.as_bytes().to_vec();
-            while let Some(last) = end.pop() {
-                if last < u8::MAX {
-                    end.push(last + 1);
-                    return Blob(end.into());
-                }
-            }
-            // An empty prefix has no successor: all keys match.
-            Blob::text("\0")
-        }
+        Extent::Prefix => Blob::text(key).prefix_end(),
     }
 }
 

@@ -32,9 +32,9 @@ pub fn request_detached(
         let op = watches::cancel(runner, watch)?;
         return Ok(Some(runner.history.operations[op.0 as usize].member));
     }
-    let Some(via) = someone_for(runner, operation)? else { return Ok(None) };
+    let Some(via) = recipient(runner, operation)? else { return Ok(None) };
     if let Request::MoveLeader { to } = &operation.request {
-        let Some(to) = now_is(runner, to)? else { return Ok(None) };
+        let Some(to) = resolve_now(runner, to)? else { return Ok(None) };
         operation.request = Request::MoveLeader { to: runner.cluster.name_of(to) };
     }
     let overlaps = operation.request.reconfigures().is_some() && is_changing(runner);
@@ -51,18 +51,17 @@ pub fn request_detached(
         None => call_with_lookup(runner, &operation.request, &LookupResult::default())?,
     };
     let requested = PendingRequest { operation: operation.clone(), via, is_lookup };
-    send_apart(runner, requested, call);
+    send(runner, requested, call);
     Ok(Some(via))
 }
 
-fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
+fn send(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
     let via = requested.via;
     let timeout = requested.operation.timeout;
     let op = if let Request::Watch { end, .. } = &requested.operation.request {
         watches::open(runner, via, call, end, timeout)
     } else {
-        let (traffic, mut context) = runner.traffic();
-        traffic.invoke_detached(via, call, timeout, &mut context)
+        runner.invoke_detached(via, call, timeout)
     };
     runner.keep_response(op, detail(&requested.operation));
     runner.named.extend(requested.operation.name.clone().zip(Some(op)));
@@ -125,14 +124,14 @@ pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, op: OpId, ou
         }
         for entry in active {
             let requested = PendingRequest { is_lookup: false, ..requested.clone() };
-            send_apart(runner, requested, Call::AlarmDisarm(*entry));
+            send(runner, requested, Call::AlarmDisarm(*entry));
         }
         return;
     }
     if let Ok(call) =
         call_with_lookup(runner, &requested.operation.request, &LookupResult::from(reply))
     {
-        send_apart(runner, PendingRequest { is_lookup: false, ..requested }, call);
+        send(runner, PendingRequest { is_lookup: false, ..requested }, call);
     }
 }
 
@@ -154,12 +153,9 @@ fn note_added(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, outc
 }
 
 /// The member to send to: the named one, the leader for a transfer, or any ready member.
-fn someone_for(
-    runner: &mut Runner<'_>,
-    operation: &Operation,
-) -> Result<Option<MemberIndex>, Stop> {
+fn recipient(runner: &mut Runner<'_>, operation: &Operation) -> Result<Option<MemberIndex>, Stop> {
     let via = match (&operation.via, &operation.request) {
-        (Some(target), _) => now_is(runner, target)?,
+        (Some(target), _) => resolve_now(runner, target)?,
         (None, Request::MoveLeader { .. }) => runner.control().leader(),
         (None, _) => Some(runner.control().any_ready(None)),
     };
@@ -172,7 +168,7 @@ fn someone_for(
 }
 
 /// Resolves a target to one member, without waiting for a leader.
-fn now_is(runner: &mut Runner<'_>, target: &Target) -> Result<Option<MemberIndex>, Stop> {
+fn resolve_now(runner: &mut Runner<'_>, target: &Target) -> Result<Option<MemberIndex>, Stop> {
     match target {
         Target::Leader => Ok(runner.control().leader()),
         Target::Follower if runner.control().leader().is_none() => Ok(None),

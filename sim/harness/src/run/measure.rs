@@ -7,8 +7,8 @@ use std::time::Duration;
 use detsim_measure::saturation::Backlog;
 use detsim_measure::{Interval, Latencies, Measurement, NEVER, Requests, resources, saturation};
 use detsim_record::{
-    Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time, Usage,
-    event_latencies, outages,
+    Awaited, Call, History, OpId, Operation, Outage, OutageSummary, Outcome, RequestClass, Time,
+    Usage, event_latencies, outages,
 };
 use detsim_spec::model::Refusal;
 
@@ -38,7 +38,7 @@ pub struct Sample<'a> {
 /// The period that is measured at `now`. Requests that wait together for the cluster's first answer
 /// measure its bootstrap, and are left out. So is what the runner asks at the end of a run.
 pub fn period(history: &History, now: Time) -> Range<Time> {
-    let answered = history.operations.iter().filter(|it| has_succeeded(it));
+    let answered = history.operations.iter().filter(|it| it.reply().is_some());
     let first =
         answered.filter(|it| RequestClass::All.contains(&it.call)).map(|it| it.completed).min();
     let is_awaited = |first: &Time| history.operations.get(1).is_some_and(|it| it.invoked < *first);
@@ -57,7 +57,7 @@ fn is_served(outcome: &Outcome) -> bool {
 }
 
 /// The requests of a history that goes up to `now`.
-pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
+pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> Vec<Sample<'a>> {
     let load = &history.load;
     let probe = probe_read();
     let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
@@ -71,8 +71,11 @@ pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
     };
     let sent = history.operations.iter().filter(|it| !load.retried.contains(&it.id));
     let sent = sent.map(|it| (it, load.due(it), it.outcome.as_ref()));
-    let unsent =
-        load.unsent.iter().map(|(due, like)| (&history.operations[like.0 as usize], *due, None));
+    let unsent = load
+        .unsent
+        .iter()
+        .chain(unsent)
+        .map(|(due, like)| (&history.operations[like.0 as usize], *due, None));
     let all = sent
         .chain(unsent)
         .filter(|it| RequestClass::All.contains(&it.0.call) && it.0.call != probe);
@@ -111,8 +114,7 @@ pub fn requests(
         if sample.is_in(class, period) {
             requests.latencies.record(sample.latency);
             requests.ended += u64::from(sample.outcome.is_some());
-            requests.failed +=
-                u64::from(sample.outcome.is_some_and(|it| !matches!(it, Outcome::Ok(_))));
+            requests.failed += u64::from(sample.outcome.is_some_and(|it| !it.is_ok()));
         }
     }
     requests
@@ -121,7 +123,7 @@ pub fn requests(
 /// All figures of a run that has ended.
 pub fn measurement(history: &History) -> Measurement {
     let period = period(history, history.ended);
-    let samples = samples(history, history.ended);
+    let samples = samples(history, &[], history.ended);
     let steps = |(from, to): (Time, Time), count: u32| {
         let step = to.since(from) / count;
         // A request counts only in the steps in which it was due, and in which it ended.
@@ -157,7 +159,7 @@ pub fn measurement(history: &History) -> Measurement {
     let usage = usage.filter(|[first, last]| first.hosts.len() == last.hosts.len());
     let is_unusual = |request: &Operation| match request.call {
         Call::Http { .. } => false,
-        _ => !has_succeeded(request) || !RequestClass::All.contains(&request.call),
+        _ => request.reply().is_none() || !RequestClass::All.contains(&request.call),
     };
     let mut measured = history.operations.iter().filter(|it| period.contains(&it.invoked));
     Measurement {
@@ -202,7 +204,7 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
 fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range<Time>) {
     let Range { start, end } = period(history, history.ended);
     let period = history.load.ramp.map_or(start, |ramp| ramp.0).before(warm_up)..end;
-    let mut samples = samples(history, history.ended);
+    let mut samples = samples(history, &[], history.ended);
     samples.retain(|sample| period.contains(&sample.due));
     (samples, period)
 }
@@ -247,7 +249,7 @@ fn outages_of(
     let start = load.start.min(measured.start);
     // A prompt refusal of a wrong request is no outage. It ends none either: it may need no quorum.
     let is_refused = |request: &Operation| {
-        !has_succeeded(request)
+        request.reply().is_none()
             && request.outcome.as_ref().is_some_and(is_served)
             && request.completed.since(request.invoked) < Outage::NOTABLE
     };
@@ -258,13 +260,14 @@ fn outages_of(
         // Clients may have had no more such requests, while the cluster served their other load.
         let later = last.until().after(ABANDONED)..load.end;
         let mut sent = history.operations.iter().filter(|request| later.contains(&request.invoked));
-        last.has_ended = sent.any(|request| request.call.may_put() && has_succeeded(request));
+        last.has_ended = sent.any(|request| request.call.may_put() && request.reply().is_some());
         // Requests that a later one has overtaken were only lost, as with an old leader.
         let newest = history
             .operations
             .iter()
             .rfind(|request| counts(&request.call) && request.invoked < measured.end);
-        if newest.is_some_and(|request| has_succeeded(request) && request.completed <= measured.end)
+        if newest
+            .is_some_and(|request| request.reply().is_some() && request.completed <= measured.end)
         {
             all.pop();
         }
@@ -298,10 +301,6 @@ pub fn outage_summaries(
     let of_cluster = cluster_outages(history, &measured);
     let of_cluster = OutageSummary::of(of_cluster.iter().map(|(outage, _)| *outage));
     (of_cluster, RequestClass::WORDS.into_iter().filter_map(of_class).collect())
-}
-
-fn has_succeeded(operation: &Operation) -> bool {
-    matches!(operation.outcome, Some(Outcome::Ok(_)))
 }
 
 #[cfg(test)]
@@ -406,7 +405,12 @@ mod tests {
     /// The writes of the first two seconds.
     fn writes(mut history: History) -> Requests {
         history.load.is_paced = true;
-        requests(&history, &samples(&history, ms(2_000)), RequestClass::Write, &(ms(0)..ms(2_000)))
+        requests(
+            &history,
+            &samples(&history, &[], ms(2_000)),
+            RequestClass::Write,
+            &(ms(0)..ms(2_000)),
+        )
     }
 
     fn millis(requests: &Requests, percentile: u32) -> Option<u64> {

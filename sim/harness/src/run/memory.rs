@@ -3,7 +3,7 @@
 //! calibrated on runs of 500 to 25,000 operations.
 
 use detsim_record::{
-    Body, Call, KeyValue, Operation, Outcome, Put, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Body, Call, KeyValue, Operation, Outcome, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// A run is cut short when it retains this many gigabytes.
@@ -61,19 +61,20 @@ impl MemoryUsage {
 
 /// How many bytes of values a request writes at most.
 fn written(call: &Call) -> u64 {
-    fn by(ops: &[TxnOp]) -> u64 {
-        let of = |op: &TxnOp| match op {
-            TxnOp::Put(Put { value, .. }) => value.0.len() as u64,
-            TxnOp::Txn(txn) => by(&txn.success).max(by(&txn.failure)),
-            TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
-        };
-        ops.iter().map(of).sum()
-    }
     match call {
         Call::Put(put) => put.value.0.len() as u64,
-        Call::Txn(txn) => by(&txn.success).max(by(&txn.failure)),
+        Call::Txn(txn) => written_by_txn(txn),
         _ => 0,
     }
+}
+
+fn written_by_txn(txn: &Txn) -> u64 {
+    let bytes = |op: &TxnOp| match op {
+        TxnOp::Put(put) => put.value.0.len() as u64,
+        TxnOp::Txn(nested) => written_by_txn(nested),
+        TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
+    };
+    u64::max(txn.success.iter().map(bytes).sum(), txn.failure.iter().map(bytes).sum())
 }
 
 fn pairs(reply: &TxnReply) -> usize {
@@ -90,6 +91,8 @@ fn pairs(reply: &TxnReply) -> usize {
 mod tests {
     use detsim_record::{Blob, Txn};
 
+    use detsim_record::Put;
+
     use super::*;
 
     #[test]
@@ -99,7 +102,7 @@ mod tests {
         let nested = Txn { success: vec![TxnOp::Put(put(30))], ..Txn::default() };
         let success = vec![TxnOp::Put(put(20))];
         let txn = Txn { success, failure: vec![TxnOp::Txn(nested)], ..Txn::default() };
-        assert_eq!(written(&Call::Txn(Box::new(txn))), 30);
+        assert_eq!(written(&txn.into()), 30);
     }
 
     #[test]

@@ -36,7 +36,6 @@ use detsim_language::value::show_duration;
 use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
 use detsim_world::World;
 
-use self::plan::Head;
 use self::runner::Runner;
 use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
@@ -47,6 +46,7 @@ pub use answers::hints::HINTS;
 pub use detsim_record::Check;
 pub use detsim_world::options::{CpuCosts, OPTIONS, Options, WARNABLE, Wire};
 pub use plan::{failed_at, is_plan, stopped_at};
+pub use policy::is_for_judge;
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
 pub use supervisor::ReadLauncher;
@@ -108,14 +108,14 @@ pub fn record(
         let why = format!("did not finish: `until={}` ended the run", show_duration(until));
         rest.into_iter().for_each(|rest| runner.omissions.leave_out(rest, &why));
     }
-    let head = Head { scenario: setup.scenario, seed: setup.seed, options: &options };
+
     let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
     plan.push_scheduled(scheduled.into_iter().map(|given| (given.clone(), given)));
     if matches!(stop, Some(Stop::Failed)) {
         plan.stop();
     }
     let rest = &setup.script.steps()[executed..];
-    let plan = plan.finish(setup.script, &head, rest);
+    let plan = plan.finish(setup, &options, rest);
     let policy = policy::of(setup.script, executed, &options);
     let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
         (Stop::Ended, Some(it)) => {
@@ -217,7 +217,7 @@ fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
     let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
     rest.find(|statement| {
-        !policy::is_for_judge(statement)
+        !is_for_judge(statement)
             && !matches!(statement, Statement::Run(_) | Statement::Wait(_) | Statement::WarmUp(_))
     })
 }
@@ -244,12 +244,10 @@ fn shut_down(
         Some(Stop::Failed) if runner.app_calls.has_stormed && runner.options.accepts_storms() => {
             Ending::Completed
         }
-        Some(Stop::Failed) => {
-            match rest.iter().skip(1).find(|it| !policy::is_for_judge(it.statement)) {
-                Some(next) => Ending::CutShort(format!("it stopped before `{}`", next.statement)),
-                None => Ending::Completed,
-            }
-        }
+        Some(Stop::Failed) => match rest.iter().skip(1).find(|it| !is_for_judge(it.statement)) {
+            Some(next) => Ending::CutShort(format!("it stopped before `{}`", next.statement)),
+            None => Ending::Completed,
+        },
         Some(Stop::Unsupported(why))
             if runner.cluster.members.iter().all(|it| it.launch.is_none()) =>
         {
@@ -320,13 +318,13 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
         .map(|it| it.completed)
         .fold(served, Time::max);
     let has_cause = runner.history.facts().disturbances().next().is_some();
-    for ((kind, (made, asked)), (_, (_, owed))) in
+    for ((kind, (made, asked)), (_, (_, due))) in
         runner.traffic.turns(Time::ZERO).zip(runner.traffic.turns(started))
     {
         let what = format!(
             "made only {made} of {asked} requests, because each client waits for its answers"
         );
-        if made + MISSING_MIN.max(owed / 2) < owed && !has_cause {
+        if made + MISSING_MIN.max(due / 2) < due && !has_cause {
             runner
                 .omissions
                 .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));

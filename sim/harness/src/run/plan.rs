@@ -6,6 +6,8 @@ use detsim_language::ast::{Line, Statement};
 use detsim_language::steps::{PIN, Step};
 use detsim_world::options::Options;
 
+use super::Setup;
+
 /// The comment above the statement at which a finding stopped the run.
 const STOPPED: &str = " The run stopped at the next line.";
 /// The comment above the first expectation that was not met, if the run went on after it.
@@ -26,6 +28,18 @@ pub fn stopped_at(plan: &Script) -> Option<usize> {
 /// The index of the first statement that failed in the run of this plan, if one did.
 pub fn failed_at(plan: &Script) -> Option<usize> {
     marked(plan, UNMET).or_else(|| stopped_at(plan))
+}
+
+fn comment(text: String) -> Line {
+    Line { comment: Some(text), ..Line::default() }
+}
+
+fn line(statement: Statement, is_pinned: bool) -> Line {
+    Line {
+        statement: Some(statement),
+        comment: is_pinned.then(|| PIN.to_owned()),
+        ..Line::default()
+    }
 }
 
 fn marked(plan: &Script, comment: &str) -> Option<usize> {
@@ -54,67 +68,52 @@ impl Plan {
 
     /// Adds what was executed.
     pub fn push(&mut self, statement: Statement) {
-        let comment = self.is_pinned.then(|| PIN.to_owned());
-        self.lines.push(Line { statement: Some(statement), comment, ..Line::default() });
+        self.lines.push(line(statement, self.is_pinned));
     }
 
     /// Adds what the `at` lines and nemeses of a `run` did, each with the statement behind it.
     pub fn push_scheduled(&mut self, done: impl IntoIterator<Item = (Statement, Statement)>) {
         let pinned = std::mem::take(&mut self.pinned);
-        self.lines.extend(done.into_iter().map(|(statement, given)| {
-            let comment = pinned.contains(&given).then(|| PIN.to_owned());
-            Line { statement: Some(statement), comment, ..Line::default() }
-        }));
+        self.lines.extend(
+            done.into_iter().map(|(statement, given)| line(statement, pinned.contains(&given))),
+        );
     }
 
     /// Notes that the next statement is the first expectation that was not met.
     pub fn fail(&mut self) {
-        self.lines.push(Line { comment: Some(UNMET.to_owned()), ..Line::default() });
+        self.lines.push(comment(UNMET.to_owned()));
     }
 
     /// Notes that a finding has stopped the run.
     pub fn stop(&mut self) {
-        self.lines.push(Line { comment: Some(STOPPED.to_owned()), ..Line::default() });
+        self.lines.push(comment(STOPPED.to_owned()));
     }
 
     /// The plan as a script: a header with the story, seed, world and options, then the executed
     /// statements, then the unexecuted ones.
-    pub fn finish(self, script: &Script, head: &Head<'_>, rest: &[Step<'_>]) -> Script {
+    pub fn finish(self, setup: &Setup<'_>, options: &Options, rest: &[Step<'_>]) -> Script {
+        let Setup { scenario, script, seed } = *setup;
         let mut lines = Vec::new();
-        let mut comment = |text: String| {
-            lines.push(Line { comment: Some(text), ..Line::default() });
-        };
-        let origin = format!(" {ORIGIN}{} with seed {}.", head.scenario, head.seed);
         if !is_plan(script) {
-            comment(origin);
+            lines.push(comment(format!(" {ORIGIN}{scenario} with seed {seed}.")));
         }
-        for line in script.story() {
-            comment(if line.is_empty() { String::new() } else { format!(" {line}") });
+        for text in script.story() {
+            lines.push(comment(if text.is_empty() { String::new() } else { format!(" {text}") }));
         }
-        lines.push(Line::default());
-        let first = [Statement::Seed(head.seed), Statement::Option(head.options.settings.clone())];
-        lines.extend(first.map(|it| Line { statement: Some(it), ..Line::default() }));
         let pins_options =
             |step: &Step<'_>| step.is_pinned && matches!(step.statement, Statement::Option(_));
-        if let Some(options) = lines.last_mut().filter(|_| script.steps().iter().any(pins_options))
-        {
-            options.comment = Some(PIN.to_owned());
-        }
+        lines.extend([
+            Line::default(),
+            line(Statement::Seed(seed), false),
+            line(
+                Statement::Option(options.settings.clone()),
+                script.steps().iter().any(pins_options),
+            ),
+        ]);
         lines.extend(self.lines);
         let is_at_head =
             |step: &Step<'_>| matches!(step.statement, Statement::Seed(_) | Statement::Option(_));
         lines.extend(rest.iter().filter(|step| !is_at_head(step)).map(Step::line));
         Script { lines }
     }
-}
-
-/// A plan's header.
-#[derive(Clone, Copy, Debug)]
-pub struct Head<'a> {
-    /// The scenario's name.
-    pub scenario: &'a str,
-    /// The seed.
-    pub seed: u64,
-    /// The options.
-    pub options: &'a Options,
 }

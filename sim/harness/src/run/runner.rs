@@ -13,7 +13,7 @@ use detsim_record::{
 };
 use detsim_world::options::{Options, Wire};
 use detsim_world::sidecars::Sidecars;
-use detsim_world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
+use detsim_world::{Backups, Detail, Exit, Launch, World, WorldError, WorldEvent};
 
 use super::app_calls::{AppCalls, app_event};
 use super::audit::{self, Audits};
@@ -24,7 +24,7 @@ use super::supervisor::{self, Supervisors};
 use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
 use crate::cluster::member::Member;
-use crate::cluster::{Cluster, Control, Source};
+use crate::cluster::{Cluster, Control, Source, launch};
 use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
 use crate::omissions::Omissions;
@@ -202,6 +202,32 @@ impl<'w> Runner<'w> {
             Some(_) => within,
             None => within * STRETCH,
         }
+    }
+
+    /// The time at which a wait of `within` ends if it begins now. See [`Self::time_limit`].
+    pub fn deadline(&self, within: Duration) -> Time {
+        self.world.now().after(self.time_limit(within))
+    }
+
+    /// Replaces placeholders such as `${n1.client}` in a text of the scenario.
+    pub fn expand(&self, text: &str) -> String {
+        launch::expand(self.world, &self.cluster.members, text)
+    }
+
+    /// The command line with which a host starts if its `start` statement has no flags.
+    pub fn default_launch(&self, host: MemberIndex) -> Launch {
+        launch::launch(self.world, &self.cluster.members, host, &[], false)
+    }
+
+    /// Sends a call from a new client, and does not wait for the response.
+    pub fn invoke_detached(
+        &mut self,
+        via: MemberIndex,
+        call: Call,
+        timeout: Option<Duration>,
+    ) -> OpId {
+        let (traffic, mut context) = self.traffic();
+        traffic.invoke_detached(via, call, timeout, &mut context)
     }
 
     /// Lets time pass.

@@ -261,7 +261,7 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let leader = runner.control().leader();
     runner.control().note_joined();
     let cluster = &runner.cluster;
-    let is_client = |end| !matches!(end, End::Member(host) if !runner.cluster[host].is_app());
+    let is_client = |end| !matches!(end, End::Member(host) if !cluster[host].is_app());
     let is_clients = |(from, to): (End, End)| is_client(from) || is_client(to);
     let inside = cluster.select(Member::is_in_configuration);
     let mut apps = cluster.apps();
@@ -272,16 +272,16 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let callers =
         apps.iter().copied().filter(|host| is_free(*host) && caller.is_none_or(|it| it == *host));
     View {
-        names: runner.cluster.members.iter().map(|member| member.name.clone()).collect(),
+        names: cluster.members.iter().map(|member| member.name.clone()).collect(),
         members: inside.len(),
         healthy: inside.iter().copied().filter(|index| cluster.is_working(*index)).collect(),
         configured: inside,
         leader,
         callers: callers.filter_map(|host| Caller::of(&runner.history, host)).collect(),
         apps,
-        has_cuts: !runner.cluster.faults.impaired_links().all(is_clients),
-        has_client_cuts: runner.cluster.faults.impaired_links().any(is_clients),
-        voters: cluster.select(|member| member.is_voter()).len(),
+        has_cuts: !cluster.faults.impaired_links().all(is_clients),
+        has_client_cuts: cluster.faults.impaired_links().any(is_clients),
+        voters: cluster.select(Member::is_voter).len(),
         lost: cluster.select(|member| {
             member.is_voter() && (member.has_failed_permanently() || member.disk.has_checkpoint)
         }),
@@ -293,11 +293,11 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
             .len(),
         spare: cluster
             .select(|member| !member.is_in_configuration() && !member.is_up() && !member.is_app()),
-        is_config_uncertain: runner.cluster.is_config_uncertain(),
+        is_config_uncertain: cluster.is_config_uncertain(),
         is_changing: is_changing(runner),
         sees_messages: runner.world.capabilities().has(Capability::MessageClasses),
-        timing: runner.cluster.members.iter().map(|member| timing(&flags(member))).collect(),
-        flags: runner.cluster.members.iter().map(flags).collect(),
+        timing: cluster.members.iter().map(|member| timing(&flags(member))).collect(),
+        flags: cluster.members.iter().map(flags).collect(),
     }
 }
 

@@ -113,7 +113,7 @@ impl Runner<'_> {
     fn awaited_leader(&mut self) -> Result<MemberIndex, Stop> {
         // Without pre-vote, a candidate whose log lags may spoil several elections in a row.
         let within = LEADER_WITHIN.max(self.options.recovery());
-        let until = self.world.now().after(self.time_limit(within));
+        let until = self.deadline(within);
         let mut leader = None;
         self.pass_until(until, &mut |runner| {
             leader = runner.control().leader();

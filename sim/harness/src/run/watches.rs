@@ -59,8 +59,7 @@ pub fn open(
     end: &WatchEnd,
     timeout: Option<Duration>,
 ) -> OpId {
-    let (traffic, mut context) = runner.traffic();
-    let op = traffic.invoke_detached(via, call, timeout, &mut context);
+    let op = runner.invoke_detached(via, call, timeout);
     match end {
         WatchEnd::After(lasts) => {
             _ = runner.watches.ends.insert((runner.world.now().after(*lasts), op))

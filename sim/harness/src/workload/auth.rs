@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::{Entry, Settings, ValueType};
 use detsim_record::{
     AuthCall, Blob, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Right,
     Target, Txn, TxnOp, Watch,
 };
 
 use super::generator::ValueGenerator;
-use super::{Clients, Pace, Workload, targets, wake_within};
+use super::{Clients, Pace, Workload, parameter, send, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -24,30 +24,20 @@ pub const ENTRY: Entry = Entry {
     meaning: "users, passwords, roles and grants change while those users log in and work; it \
               comes after `auth enable` and `login root`",
     parameters: &[
-        Parameter {
-            name: "clients",
-            kind: ValueType::Count,
-            default: "6",
-            meaning: "number of workers",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Rate,
-            default: "100/s",
-            meaning: "operations per second of all workers together",
-        },
-        Parameter {
-            name: "changes",
-            kind: ValueType::Rate,
-            default: "8/s",
-            meaning: "requests per second of the administrators",
-        },
-        Parameter {
-            name: "idle",
-            kind: ValueType::Span,
-            default: "1s..5s",
-            meaning: "length of a client's occasional pauses, in which its auth token may expire",
-        },
+        parameter("clients", ValueType::Count, "6", "number of workers"),
+        parameter(
+            "rate",
+            ValueType::Rate,
+            "100/s",
+            "operations per second of all workers together",
+        ),
+        parameter("changes", ValueType::Rate, "8/s", "requests per second of the administrators"),
+        parameter(
+            "idle",
+            ValueType::Span,
+            "1s..5s",
+            "length of a client's occasional pauses, in which its auth token may expire",
+        ),
     ],
 };
 
@@ -71,7 +61,8 @@ pub struct AuthWorkload {
     /// By role, the ranges that it may have been granted.
     grants: [Vec<(Blob, Blob)>; NAMES as usize],
     workers: Vec<Worker>,
-    paces: (Pace, Pace),
+    administrator_pace: Pace,
+    worker_pace: Pace,
     idle: (Duration, Duration),
 }
 
@@ -108,7 +99,7 @@ fn span(stream: &mut Stream) -> (Blob, Blob) {
 fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
     let [success, failure] = [(); 2].map(|()| {
         let (key, range_end) = span(stream);
-        let prev_kv = stream.below(3) == 0;
+        let prev_kv = stream.one_in(3);
         match stream.below(8) {
             0 | 1 => vec![TxnOp::Put(put(key))],
             2 => vec![TxnOp::Range(Range { key, range_end, ..Range::default() })],
@@ -118,9 +109,9 @@ fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
         }
     });
     let (key, range_end) = span(stream);
-    let target = Target::Version(0);
-    let compare = Compare { key, range_end, operator: Operator::Greater, target };
-    Txn { compare: Vec::from_iter((stream.below(2) == 0).then_some(compare)), success, failure }
+    let compare =
+        Compare { key, range_end, operator: Operator::Greater, target: Target::Version(0) };
+    Txn { compare: Vec::from_iter((stream.one_in(2)).then_some(compare)), success, failure }
 }
 
 impl AuthWorkload {
@@ -142,10 +133,8 @@ impl AuthWorkload {
             passwords: Default::default(),
             grants: Default::default(),
             workers: (0..clients).map(worker).collect(),
-            paces: (
-                Pace::new(number("changes"), ADMINISTRATORS),
-                Pace::new(number("rate"), clients),
-            ),
+            administrator_pace: Pace::new(number("changes"), ADMINISTRATORS),
+            worker_pace: Pace::new(number("rate"), clients),
             idle: settings.span("idle").expect("every parameter is set"),
         }
     }
@@ -161,7 +150,7 @@ impl AuthWorkload {
         match stream.below(100) {
             0..32 if grants.len() < GRANTS_MAX => {
                 let (key, end) = span(stream);
-                let range_end = if stream.below(12) == 0 { Blob::text("\0") } else { end };
+                let range_end = if stream.one_in(12) { Blob::UNBOUNDED } else { end };
                 grants.push((key.clone(), range_end.clone()));
                 AuthCall::RoleGrant { role, right: stream.pick(&Right::WORDS).1, key, range_end }
             }
@@ -201,14 +190,14 @@ impl AuthWorkload {
         let worker = &mut self.workers[index];
         if worker.needs_login {
             let latest = self.passwords[number as usize] as i64;
-            let password = format!("word{}", latest - i64::from(stream.below(5) == 0));
+            let password = format!("word{}", latest - i64::from(stream.one_in(5)));
             return Call::Authenticate { user: user(number), password };
         }
         let (key, range_end) = span(stream);
-        let prev_kv = stream.below(3) == 0;
+        let prev_kv = stream.one_in(3);
         // Only reads may reach the keys of other workloads.
-        let read_end = if stream.below(6) == 0 { Blob::text("\0") } else { range_end.clone() };
-        let range = Range { key: key.clone(), range_end: read_end.clone(), ..Range::default() };
+        let read_end = if stream.one_in(6) { Blob::UNBOUNDED } else { range_end.clone() };
+        let range = Range::between(key.clone(), read_end.clone());
         let mut put = |key| Put { key, value: worker.values.value(0), prev_kv, ..Put::default() };
         match stream.below(100) {
             0..30 => Call::Range(range),
@@ -221,14 +210,13 @@ impl AuthWorkload {
             95 => Call::HashKv { revision: 0 },
             96 => Call::Defragment,
             _ => {
-                let user = user(NAMES);
                 let role = role(NAMES);
                 Call::Auth(Box::new(match stream.below(8) {
                     0 => AuthCall::UserList,
                     1 => AuthCall::RoleList,
-                    2 => AuthCall::UserAdd { user, password: "word0".to_owned() },
+                    2 => AuthCall::UserAdd { user: user(NAMES), password: "word0".to_owned() },
                     3 => AuthCall::RoleDelete { role: self::role(number) },
-                    4 => AuthCall::UserGrant { user: self::user(number), role: self::role(0) },
+                    4 => AuthCall::UserGrant { user: user(number), role: self::role(0) },
                     _ => AuthCall::RoleAdd { role },
                 }))
             }
@@ -242,7 +230,7 @@ impl Workload for AuthWorkload {
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
-        (0..self.slots()).for_each(|slot| self.paces.0.rest(slot, clients));
+        (0..self.slots()).for_each(|slot| self.administrator_pace.rest(slot, clients));
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
@@ -258,8 +246,7 @@ impl Workload for AuthWorkload {
             self.workers[slot - ADMINISTRATORS].has_watch = true;
             wake_within(slot, OPEN, clients);
         }
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(
@@ -277,22 +264,20 @@ impl Workload for AuthWorkload {
             {
                 self.grants[number as usize].retain(|it| (&it.0, &it.1) != (key, range_end));
             }
-            return self.paces.0.rest(slot, clients);
+            return self.administrator_pace.rest(slot, clients);
         };
         let worker = &mut self.workers[index];
         worker.has_watch = false;
-        let has_failed = |why: &str| matches!(outcome, Outcome::Fail(text) if text.contains(why));
+
         worker.needs_login = match operation.call {
-            Call::Authenticate { .. } => {
-                !matches!(outcome, Outcome::Ok(_)) && !has_failed("is not enabled")
-            }
+            Call::Authenticate { .. } => !outcome.is_ok() && !outcome.failed_with("is not enabled"),
             // It tries other members with the same token first: one of them may still accept it.
-            _ => has_failed("invalid auth token") && clients.stream(slot).below(3) == 0,
+            _ => outcome.failed_with("invalid auth token") && clients.stream(slot).one_in(3),
         };
         match clients.stream(slot).below(60) {
-            _ if worker.needs_login => self.paces.0.rest(slot, clients),
+            _ if worker.needs_login => self.administrator_pace.rest(slot, clients),
             0 => wake_within(slot, self.idle, clients),
-            _ => self.paces.1.rest(slot, clients),
+            _ => self.worker_pace.rest(slot, clients),
         }
     }
 }

@@ -4,6 +4,8 @@
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::Blob;
 
+use super::parameter;
+
 /// Lease ids of one prefix.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
 /// Lease ids of one slot.
@@ -11,25 +13,25 @@ const LEASES_PER_SLOT: i64 = 1_000_000;
 
 /// Bounds a run's memory, in which logs, databases, buffers and the history hold some twenty copies
 /// of each value.
-pub(super) const PADDING: Parameter = Parameter {
-    name: "padding",
-    kind: ValueType::Size,
-    default: "0",
-    meaning: "total bytes of padding for values, split equally among the clients. A client that \
+pub const PADDING: Parameter = parameter(
+    "padding",
+    ValueType::Size,
+    "0",
+    "total bytes of padding for values, split equally among the clients. A client that \
               has used its share writes short values. 0 means no limit",
-};
+);
 
 /// The parameter of workloads whose values all have one size.
-pub(super) const SIZE: Parameter = Parameter {
-    name: "size",
-    kind: ValueType::Size,
-    default: "",
-    meaning: "bytes of a value; without this, values are a few bytes long",
-};
+pub const SIZE: Parameter = parameter(
+    "size",
+    ValueType::Size,
+    "",
+    "bytes of a value; without this, values are a few bytes long",
+);
 
 /// Generates one slot's unique values and lease ids.
-#[derive(Clone, Debug)]
-pub(super) struct ValueGenerator {
+#[derive(Clone, Debug, Default)]
+pub struct ValueGenerator {
     name: String,
     values: u64,
     next_lease: i64,
@@ -73,18 +75,6 @@ impl ValueGenerator {
     }
 }
 
-/// The end of the range of all keys with this prefix.
-pub(super) fn prefix_end(prefix: &Blob) -> Blob {
-    let mut end = prefix.0.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return Blob(end.into());
-        }
-    }
-    Blob::text("\0")
-}
-
 #[cfg(test)]
 mod tests {
     use detsim_language::value::Value;
@@ -125,8 +115,8 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_before_the_next_one() {
-        assert_eq!(prefix_end(&Blob::text("ab")), Blob::text("ac"));
-        assert_eq!(prefix_end(&Blob(vec![b'a', 0xff].into())), Blob::text("b"));
-        assert_eq!(prefix_end(&Blob(vec![0xff].into())), Blob::text("\0"));
+        assert_eq!(Blob::text("ab").prefix_end(), Blob::text("ac"));
+        assert_eq!(Blob(vec![b'a', 0xff].into()).prefix_end(), Blob::text("b"));
+        assert_eq!(Blob(vec![0xff].into()).prefix_end(), Blob::UNBOUNDED);
     }
 }

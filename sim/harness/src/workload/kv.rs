@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Percent, Ramp, Size, Switch, Text};
+use detsim_language::value::{Entry, Settings};
 use detsim_record::{Blob, Call, MemberIndex, Operation, Outcome, Put, Range};
 
 use super::generator::ValueGenerator;
@@ -18,32 +19,27 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         parameter(
             "rate",
-            ValueType::Ramp,
+            Ramp,
             "200/s",
             "requests per second, or a ramp that lasts for the next `run`",
         ),
-        parameter("reads", ValueType::Percent, "50%", "share of gets"),
-        parameter(
-            "serializable",
-            ValueType::Switch,
-            "",
-            "gets are serializable, and not linearizable",
-        ),
+        parameter("reads", Percent, "50%", "share of gets"),
+        parameter("serializable", Switch, "", "gets are serializable, and not linearizable"),
         parameter(
             "clients",
-            ValueType::Count,
+            Count,
             "",
             "instead of a rate, a closed loop: so many clients each send again when they are answered",
         ),
         parameter(
             "via",
-            ValueType::Text,
+            Text,
             "",
             "the member that gets all requests: a name, `leader` or `follower`; otherwise all in turn",
         ),
-        parameter("keys", ValueType::Count, "1000", "number of keys"),
-        parameter("key-size", ValueType::Size, "16", "bytes of a key"),
-        parameter("size", ValueType::Size, "256", "bytes of a value"),
+        parameter("keys", Count, "1000", "number of keys"),
+        parameter("key-size", Size, "16", "bytes of a key"),
+        parameter("size", Size, "256", "bytes of a value"),
     ],
 };
 
@@ -105,11 +101,10 @@ impl Workload for Kv {
         let mut key = format!("kv/{}.", stream.below(self.keys)).into_bytes();
         key.resize(key.len().max(self.key_bytes), b'.');
         let key = Blob(key.into());
-        let call = match stream.chance_per_10k(self.reads_per_10k) {
-            true => Call::Range(Range { key, serializable: self.serializable, ..Range::default() }),
-            false => {
-                Call::Put(Put { key, value: self.values.value(self.value_bytes), ..Put::default() })
-            }
+        let call = if stream.chance_per_10k(self.reads_per_10k) {
+            Call::Range(Range { key, serializable: self.serializable, ..Range::default() })
+        } else {
+            Call::Put(Put::new(key, self.values.value(self.value_bytes)))
         };
         self.sent += 1;
         clients.invoke(slot, self.via.unwrap_or(clients.member(self.sent)), call);
@@ -123,7 +118,7 @@ impl Workload for Kv {
         clients: &mut dyn Clients,
     ) {
         if self.rates.is_none() {
-            let pause = if matches!(outcome, Outcome::Ok(_)) { Duration::ZERO } else { BACKOFF };
+            let pause = if outcome.is_ok() { Duration::ZERO } else { BACKOFF };
             clients.wake(slot, clients.now().after(pause));
         }
     }

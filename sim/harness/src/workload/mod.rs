@@ -149,27 +149,31 @@ pub trait Workload {
     fn settle(&mut self, _clients: &mut dyn Clients) {}
 }
 
-/// Creates a built-in workload by name. `settings` must include the defaults.
-pub fn build(kind: &str, settings: &Settings) -> Option<Box<dyn Workload>> {
-    BUILT_IN.iter().find(|(entry, _)| entry.name == kind).map(|(_, build)| build(settings))
-}
-
-/// The member for a slot's next request: fixed for even slots, random for odd ones.
-fn targets(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
+/// Chooses the member for a slot's next request. Even slots stay with one member, and odd slots
+/// pick one at random.
+fn choose_member(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
     let members = clients.members();
     let drawn = clients.stream(slot).below(members as u64) as usize;
     clients.member(if slot.is_multiple_of(2) { slot / 2 } else { drawn })
 }
 
-/// Whether an error follows from the request and the state, so that another member would soon
-/// return the same.
-fn is_refusal(text: &str) -> bool {
-    Refusal::from_text(text).is_some()
+/// Sends a slot's request to the member that [`choose_member`] selects.
+fn send(slot: usize, call: Call, clients: &mut dyn Clients) {
+    let member = choose_member(slot, clients);
+    clients.invoke(slot, member, call);
 }
 
-/// Whether a call is safe to retry, whatever its first outcome.
-fn is_repeatable(call: &Call) -> bool {
-    call.is_read() || matches!(call, Call::LeaseKeepAlive { .. })
+/// Whether a client should send a failed call again. Only reads and renewals are safe to repeat. A
+/// refusal that follows from the request and the state is final, since any member would repeat it.
+fn should_retry(call: &Call, outcome: &Outcome) -> bool {
+    let is_repeatable = call.is_read() || matches!(call, Call::LeaseKeepAlive { .. });
+    is_repeatable && !outcome.is_ok() && refusal(outcome).is_none()
+}
+
+/// The reason for which etcd's state machine has refused a request, if it has.
+fn refusal(outcome: &Outcome) -> Option<Refusal> {
+    let Outcome::Fail(text) = outcome else { return None };
+    Refusal::from_text(text)
 }
 
 /// Paces one of several clients that share a total request rate. The delay between operations is

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
 use detsim_language::capability::Capability;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::{Entry, Settings, ValueType};
 use detsim_record::{Call, Operation, Outcome};
 
-use super::{Clients, Workload, wake_within};
+use super::{Clients, Workload, parameter, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
     name: detsim_world::options::MONITOR,
     needs: &[Capability::Http],
     meaning: "one client scrapes the members' metrics in turn, and another probes their health",
-    parameters: &[Parameter {
-        name: "every",
-        kind: ValueType::Span,
-        default: "200ms..2s",
-        meaning: "each client's pause between two requests",
-    }],
+    parameters: &[parameter(
+        "every",
+        ValueType::Span,
+        "200ms..2s",
+        "each client's pause between two requests",
+    )],
 };
 
 /// What each slot asks for.

@@ -2,42 +2,16 @@
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Parameter, Settings, ValueType};
-use detsim_record::Blob;
+use detsim_record::{Blob, Range};
 
-use super::generator::prefix_end;
+use super::parameter;
 
 /// `key` and `range_end` of a request.
-pub(super) type Span = (Blob, Blob);
-
-/// The forms of a key range.
-#[derive(Clone, Copy, Debug)]
-enum Form {
-    /// A single key.
-    One,
-    /// All keys with the workload's prefix.
-    All,
-    /// The keys that have a random key as their prefix.
-    Some,
-    /// From one key to another, possibly in reverse order.
-    Between,
-    /// From one key on, including other workloads' keys.
-    From,
-    /// The whole key space.
-    Everything,
-}
-
-const FORMS: [(u64, Form); 6] = [
-    (10, Form::One),
-    (30, Form::All),
-    (20, Form::Some),
-    (25, Form::Between),
-    (10, Form::From),
-    (5, Form::Everything),
-];
+pub type Span = (Blob, Blob);
 
 /// The keys.
-#[derive(Clone, Debug)]
-pub(super) struct Pool {
+#[derive(Clone, Debug, Default)]
+pub struct Pool {
     prefix: String,
     keys: u64,
     /// The share of key choices that follow a Zipf distribution.
@@ -45,12 +19,12 @@ pub(super) struct Pool {
 }
 
 /// The parameter of workloads that support hot keys.
-pub(super) const ZIPF: Parameter = Parameter {
-    name: "zipf",
-    kind: ValueType::Percent,
-    default: "0%",
-    meaning: "share of key choices that follow a Zipf distribution",
-};
+pub const ZIPF: Parameter = parameter(
+    "zipf",
+    ValueType::Percent,
+    "0%",
+    "share of key choices that follow a Zipf distribution",
+);
 
 impl Pool {
     /// A pool of `keys` keys, each the prefix followed by a number.
@@ -59,7 +33,7 @@ impl Pool {
     }
 
     /// Applies the `zipf=` setting.
-    pub fn chosen(self, settings: &Settings) -> Pool {
+    pub fn with_zipf(self, settings: &Settings) -> Pool {
         let zipf = settings.number(ZIPF.name).expect("every parameter is set");
         Pool { zipf_per_10k: zipf as u32, ..self }
     }
@@ -72,10 +46,19 @@ impl Pool {
     /// A random key.
     pub fn key(&self, stream: &mut Stream) -> Blob {
         let is_by_rank = self.zipf_per_10k > 0 && stream.chance_per_10k(self.zipf_per_10k);
-        self.numbered(match is_by_rank {
-            true => stream.by_rank(self.keys),
-            false => stream.below(self.keys),
-        })
+        self.numbered(if is_by_rank { stream.by_rank(self.keys) } else { stream.below(self.keys) })
+    }
+
+    /// Draws `count` keys, and returns the distinct ones in the order in which they were drawn.
+    pub fn distinct_keys(&self, count: u64, stream: &mut Stream) -> Vec<Blob> {
+        let mut keys = Vec::new();
+        for _ in 0..count {
+            let key = self.key(stream);
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        keys
     }
 
     /// A key with the prefix that never exists.
@@ -88,15 +71,22 @@ impl Pool {
         prefix(Blob::text(&self.prefix))
     }
 
+    /// A linearizable read of all keys in the pool.
+    pub fn read_all(&self) -> Range {
+        let (key, range_end) = self.all();
+        Range::between(key, range_end)
+    }
+
     /// A random range, which may be empty or include other workloads' keys.
     pub fn span(&self, stream: &mut Stream) -> Span {
-        match stream.weigh(&FORMS) {
-            Form::One => (self.key(stream), Blob::default()),
-            Form::All => self.all(),
-            Form::Some => prefix(self.key(stream)),
-            Form::Between => (self.key(stream), self.key(stream)),
-            Form::From => (self.key(stream), Blob::text("\0")),
-            Form::Everything => (Blob::text("\0"), Blob::text("\0")),
+        match stream.below(100) {
+            0..10 => (self.key(stream), Blob::default()),
+            10..40 => self.all(),
+            40..60 => prefix(self.key(stream)),
+            // The end may precede the start, which makes the range empty.
+            60..85 => (self.key(stream), self.key(stream)),
+            85..95 => (self.key(stream), Blob::UNBOUNDED),
+            _ => (Blob::UNBOUNDED, Blob::UNBOUNDED),
         }
     }
 
@@ -120,6 +110,6 @@ impl Pool {
 }
 
 fn prefix(prefix: Blob) -> Span {
-    let end = prefix_end(&prefix);
+    let end = prefix.prefix_end();
     (prefix, end)
 }

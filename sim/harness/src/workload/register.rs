@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::{Entry, Settings, ValueType};
 use detsim_record::{
-    Blob, Body, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Target, Txn,
-    TxnOp,
+    Blob, Body, Call, Compare, DeleteRange, Operation, Outcome, Put, Range, Target, TxnOp,
 };
 
-use super::generator::SIZE;
+use super::generator::{SIZE, ValueGenerator};
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, targets};
+use super::{Clients, Pace, Workload, parameter, send};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -21,28 +20,28 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "clients read, write, delete and compare-and-swap a few keys",
     parameters: &[
-        Parameter {
-            name: "clients",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "number of clients; a measured run adds more when all are busy",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Ramp,
-            default: "100/s",
-            meaning: "operations per second of all clients together, or a ramp for the next `run`",
-        },
-        Parameter { name: "keys", kind: ValueType::Count, default: "4", meaning: "number of keys" },
+        parameter(
+            "clients",
+            ValueType::Count,
+            "4",
+            "number of clients; a measured run adds more when all are busy",
+        ),
+        parameter(
+            "rate",
+            ValueType::Ramp,
+            "100/s",
+            "operations per second of all clients together, or a ramp for the next `run`",
+        ),
+        parameter("keys", ValueType::Count, "4", "number of keys"),
         ZIPF,
         SIZE,
-        Parameter {
-            name: "timeout",
-            kind: ValueType::Duration,
-            default: "",
-            meaning: "a shorter timeout than `option client-timeout`, so that its clients soon \
+        parameter(
+            "timeout",
+            ValueType::Duration,
+            "",
+            "a shorter timeout than `option client-timeout`, so that its clients soon \
                       leave a member that does not answer",
-        },
+        ),
     ],
 };
 
@@ -54,8 +53,9 @@ pub struct Register {
     rates: (u64, u64),
     value_bytes: usize,
     timeout: Option<Duration>,
-    /// Values written by each slot.
-    written: Vec<u64>,
+
+    /// The source of each slot's unique values.
+    values: Vec<ValueGenerator>,
     /// The value that a slot saw last, by key.
     seen: Vec<BTreeMap<Blob, Blob>>,
 }
@@ -68,31 +68,28 @@ impl Register {
         let rates = settings.ramp("rate").expect("every parameter is set");
         Register {
             clients,
-            keys: Pool::new("r", number("keys")).chosen(settings),
+            keys: Pool::new("r", number("keys")).with_zipf(settings),
             pace: Pace::new(rates.0, clients),
             rates,
             value_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
             timeout: settings.duration("timeout"),
-            written: vec![0; clients],
-            seen: vec![BTreeMap::new(); clients],
+            values: Vec::new(),
+            seen: Vec::new(),
         }
     }
 
     fn value(&mut self, slot: usize) -> Blob {
-        self.written[slot] += 1;
-        let mut value = format!("c{slot}-{}", self.written[slot]).into_bytes();
-        value.resize(value.len().max(self.value_bytes), b'.');
-        Blob(value.into())
+        self.values[slot].value(self.value_bytes)
     }
 
     fn call(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
         let stream = clients.stream(slot);
         let key = self.keys.key(stream);
         match stream.below(100) {
-            0..35 => Call::Range(Range { key, ..Range::default() }),
+            0..35 => Call::Range(Range::get(key)),
             35..45 => Call::Range(Range { key, serializable: true, ..Range::default() }),
-            45..80 => Call::Put(Put { key, value: self.value(slot), ..Put::default() }),
-            80..85 => Call::DeleteRange(DeleteRange { key, ..DeleteRange::default() }),
+            45..80 => Call::Put(Put::new(key, self.value(slot))),
+            80..85 => Call::DeleteRange(DeleteRange::key(key)),
             _ => self.swap(slot, key),
         }
     }
@@ -103,18 +100,9 @@ impl Register {
             Some(value) => Target::Value(value.clone()),
             None => Target::Version(0),
         };
-        let compare = Compare {
-            key: key.clone(),
-            range_end: Blob::default(),
-            operator: Operator::Equal,
-            target,
-        };
-        let put = Put { key: key.clone(), value: self.value(slot), ..Put::default() };
-        Call::Txn(Box::new(Txn {
-            compare: vec![compare],
-            success: vec![TxnOp::Put(put)],
-            failure: vec![TxnOp::Range(Range { key, ..Range::default() })],
-        }))
+        let put = TxnOp::Put(Put::new(key.clone(), self.value(slot)));
+        let read = TxnOp::Range(Range::get(key.clone()));
+        Call::txn(vec![Compare::equal(key, target)], vec![put], vec![read])
     }
 }
 
@@ -138,12 +126,13 @@ impl Workload for Register {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let slots = self.written.len().max(slot + 1);
-        self.written.resize(slots, 0);
-        self.seen.resize_with(slots, BTreeMap::new);
+        // A measured run adds slots as it needs them.
+        for new in self.values.len()..=slot {
+            self.values.push(ValueGenerator::new("", new));
+            self.seen.push(BTreeMap::new());
+        }
         let call = self.call(slot, clients);
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, Compare, KeyValue, Operator, Outcome, Put, Range, RangeReply, Target, TxnOp,
+    Blob, Body, Call, Compare, KeyValue, Outcome, Put, Range, RangeReply, Target, TxnOp,
     TxnOpReply, TxnReply,
 };
 
 /// What a slot has seen.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub struct Seen {
     kvs: BTreeMap<Blob, Version>,
 }
 
@@ -29,12 +29,7 @@ impl Seen {
     /// The condition that the key is as it was seen: modified at that revision, or absent.
     pub fn guard(&self, key: &Blob) -> Compare {
         let modified = self.kvs.get(key).map_or(0, |version| version.modified);
-        Compare {
-            key: key.clone(),
-            range_end: Blob::default(),
-            operator: Operator::Equal,
-            target: Target::Mod(modified),
-        }
+        Compare::equal(key.clone(), Target::Mod(modified))
     }
 
     /// The key's last observed list with `elements` appended.
@@ -85,7 +80,7 @@ impl Seen {
 }
 
 /// A get of one key.
-pub(super) fn get(key: &Blob, serializable: bool) -> Range {
+pub fn get(key: &Blob, serializable: bool) -> Range {
     Range { key: key.clone(), serializable, ..Range::default() }
 }
 
@@ -101,7 +96,7 @@ mod tests {
         let mut seen = Seen::default();
         assert_eq!(seen.extended(&key, &[1, 2]), Blob::text("[1 2]"));
         assert_eq!(seen.guard(&key).target, Target::Mod(0));
-        let put = Put { key: key.clone(), value: Blob::text("[1 2]"), ..Put::default() };
+        let put = Put::new(key.clone(), Blob::text("[1 2]"));
         let reply = |revision, body| {
             Outcome::Ok(Reply { header: Header { revision, ..Header::default() }, body })
         };

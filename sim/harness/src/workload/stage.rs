@@ -15,11 +15,11 @@ use detsim_record::{
 };
 use detsim_spec::model::{Change, Model, Span};
 
-use super::{Clients, Workload, build};
+use super::{BUILT_IN, Clients, Workload};
 
 const MEMBERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(1);
-const ON_THE_WAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(10));
+const LATENCY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(10));
 /// The delivery delay of watch messages; constant, to preserve their order.
 const WATCH_DELAY: Duration = Duration::from_millis(2);
 
@@ -27,7 +27,7 @@ const WATCH_DELAY: Duration = Duration::from_millis(2);
 enum Due {
     Arrive(OpId),
     Complete(OpId, Outcome),
-    Ring(usize),
+    Timer(usize),
     Deliver(OpId, WatchMessage),
     Progress(OpId),
     Break(OpId),
@@ -52,7 +52,7 @@ struct Fixture {
     model: Model,
     leases: BTreeMap<i64, Time>,
     automatic: i64,
-    weather: Stream,
+    network: Stream,
     trouble_per_10k: u32,
     is_settling: bool,
     history: History,
@@ -69,7 +69,7 @@ pub struct Play {
 /// Runs a workload until it has invoked `operations` operations. `trouble_per_10k` is the share of
 /// calls that fail or time out.
 pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_10k: u32) -> Play {
-    let mut workload = build(kind, &settings(kind, given)).expect("a kind");
+    let mut workload = build(kind, given);
     let streams = Streams::new(7);
     let mut stage = Fixture {
         now: Time::ZERO,
@@ -83,24 +83,25 @@ pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_1
         model: Model::new(&History::default().settings),
         leases: BTreeMap::new(),
         automatic: 1 << 60,
-        weather: streams.stream("weather"),
+        network: streams.stream("weather"),
         trouble_per_10k,
         is_settling: false,
-        history: History { ..History::default() },
+        history: History::default(),
     };
     stage.run(workload.as_mut(), operations);
     Play { history: stage.history, model: stage.model }
 }
 
-/// The workload's default settings, overridden by `given`.
-pub(super) fn settings(kind: &str, given: &[(&str, &str)]) -> Settings {
-    let entry = super::KINDS.iter().find(|entry| entry.name == kind).expect("a kind");
-    let read = |(name, text): &(&str, &str)| {
-        let of_name = entry.parameters.iter().find(|parameter| parameter.name == *name);
-        let parameter = of_name.expect("a parameter of the entry");
-        ((*name).to_owned(), parameter.kind.read(text).expect("a legal value"))
+/// Creates a built-in workload whose default settings are overridden by `given`.
+fn build(kind: &str, given: &[(&str, &str)]) -> Box<dyn Workload> {
+    let found = BUILT_IN.iter().find(|(entry, _)| entry.name == kind);
+    let (entry, build) = found.expect("the test names a built-in workload");
+    let read = |&(name, text): &(&str, &str)| {
+        let parameter = entry.parameters.iter().find(|parameter| parameter.name == name);
+        let value = parameter.and_then(|parameter| parameter.kind.read(text));
+        (name.to_owned(), value.expect("the test gives valid settings"))
     };
-    Settings(given.iter().map(read).collect()).with_defaults(entry.parameters)
+    build(&Settings(given.iter().map(read).collect()).with_defaults(entry.parameters))
 }
 
 impl Fixture {
@@ -111,7 +112,7 @@ impl Fixture {
         }
         workload.settle(self);
         self.is_settling = true;
-        self.due.retain(|_, due| !matches!(due, Due::Ring(_)));
+        self.due.retain(|_, due| !matches!(due, Due::Timer(_)));
         for slot in 0..self.streams.len() {
             self.close(slot);
         }
@@ -132,13 +133,12 @@ impl Fixture {
         match due {
             Due::Arrive(op) => self.arrive(op),
             Due::Complete(op, outcome) => self.complete(op, outcome, workload),
-            Due::Ring(slot) => {
+            Due::Timer(slot) => {
                 self.timers[slot] = None;
                 workload.woken(slot, self);
             }
             Due::Deliver(op, message) => {
                 if let Some(&slot) = self.owners.get(&op) {
-                    let message = message.clone();
                     self.history.watched.push(Watched { op, at, message: message.clone() });
                     workload.watched(slot, &message, self);
                 }
@@ -167,25 +167,25 @@ impl Fixture {
         workload.completed(slot, &record, &outcome, self);
     }
 
-    fn on_the_way(&mut self) -> Duration {
-        self.weather.duration(ON_THE_WAY.0, ON_THE_WAY.1)
+    fn latency(&mut self) -> Duration {
+        self.network.duration(LATENCY.0, LATENCY.1)
     }
 
     fn arrive(&mut self, op: OpId) {
         let call = self.history.operations[op.0 as usize].call.clone();
-        let is_in_trouble = self.weather.chance_per_10k(self.trouble_per_10k);
-        let completion = self.weather.below(3);
+        let fails = self.network.chance_per_10k(self.trouble_per_10k);
+        let completion = self.network.below(3);
         if let Call::Watch(watch) = call {
-            if is_in_trouble {
-                let broken_after = self.weather.duration(Duration::ZERO, TIMEOUT);
+            if fails {
+                let broken_after = self.network.duration(Duration::ZERO, TIMEOUT);
                 self.schedule(broken_after, Due::Break(op));
             }
             return self.open_watch(op, &watch);
         }
-        let after = self.on_the_way();
-        if !is_in_trouble || completion == 0 {
+        let after = self.latency();
+        if !fails || completion == 0 {
             let outcome = self.apply(&call);
-            if !is_in_trouble {
+            if !fails {
                 return self.schedule(after, Due::Complete(op, outcome));
             }
         }
@@ -344,7 +344,7 @@ impl Clients for Fixture {
             login: None,
             sequence: Default::default(),
         });
-        let after = self.on_the_way();
+        let after = self.latency();
         self.schedule(after, Due::Arrive(id));
     }
 
@@ -362,7 +362,7 @@ impl Clients for Fixture {
         if let Some(old) = self.timers[slot].take() {
             self.due.remove(&old);
         }
-        self.schedule(at.since(self.now), Due::Ring(slot));
+        self.schedule(at.since(self.now), Due::Timer(slot));
         self.timers[slot] = Some((at.max(self.now), self.placed));
     }
 }

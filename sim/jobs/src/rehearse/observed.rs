@@ -185,7 +185,7 @@ fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a
 fn errors(run: &RunRecord) -> Option<String> {
     let history = &run.history;
     let period = measure::period(history, history.ended);
-    let mut samples = measure::samples(history, history.ended);
+    let mut samples = measure::samples(history, &[], history.ended);
     samples.retain(|it| it.due >= period.start);
     let errors = samples.iter().filter_map(|it| match it.operation.outcome.as_ref()? {
         Outcome::Ok(_) => None,

@@ -404,6 +404,19 @@ pub enum Outcome {
     Unknown(String),
 }
 
+impl Outcome {
+    /// Whether the operation succeeded.
+    #[inline]
+    pub fn is_ok(&self) -> bool {
+        matches!(self, Outcome::Ok(_))
+    }
+
+    /// Whether the operation definitely failed, with an error that contains `text`.
+    pub fn failed_with(&self, text: &str) -> bool {
+        matches!(self, Outcome::Fail(error) if error.contains(text))
+    }
+}
+
 /// One event of a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {

@@ -6,6 +6,7 @@
 mod auth;
 mod call;
 mod concurrency;
+mod constructors;
 mod maintenance;
 mod metrics;
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use detsim_harness::run::is_for_judge;
 use detsim_language::Vocabulary;
 use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement, Target};
 use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Severity, Time, TxnOp};
@@ -346,10 +347,6 @@ impl<'a> Evidence<'a> {
         }));
         Lines::new(statements, self.vocabulary)
     }
-}
-
-fn is_for_judge(statement: &Statement) -> bool {
-    matches!(statement, Statement::Check { .. } | Statement::Allow(_))
 }
 
 /// Whether a step begins or ends a fault other than a stall.

@@ -48,7 +48,7 @@ impl Loss {
     /// What is left at a time of the last write that was acknowledged before it.
     fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
         let operations = record.history.operations.iter();
-        let writes = operations.filter(|it| has_succeeded(it) && !it.call.is_read());
+        let writes = operations.filter(|it| it.reply().is_some() && !it.call.is_read());
         let Some(write) = writes.filter(|it| it.completed <= at).max_by_key(|it| it.completed)
         else {
             return Loss::Minority;
@@ -134,7 +134,7 @@ fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
     let first = (Time::ZERO, founders.unwrap_or_default());
     let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
     let operations = record.history.operations.iter();
-    let done = operations.filter(|it| has_succeeded(it) && (since..=at).contains(&it.completed));
+    let done = operations.filter(|it| it.reply().is_some() && (since..=at).contains(&it.completed));
     done.fold(founders, |voters, operation| match operation.call {
         Call::MemberAdd { .. } => voters + 1,
         Call::MemberRemove { .. } => voters.saturating_sub(1),
@@ -149,11 +149,7 @@ fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
         .history
         .operations
         .iter()
-        .filter(|request| request.call.is_linearizable() && has_succeeded(request));
+        .filter(|request| request.call.is_linearizable() && request.reply().is_some());
     let ready = record.internals.ready.iter().map(|it| (it.at, it.member));
     served.map(|it| (it.invoked, it.member)).chain(ready)
-}
-
-fn has_succeeded(operation: &Operation) -> bool {
-    matches!(operation.outcome, Some(Outcome::Ok(_)))
 }

@@ -26,7 +26,7 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
         kinds[at].2.extend(targets.iter().map(Target::to_string));
     }
     let faults = kinds.into_iter().map(|(kind, count, members)| {
-        let members = members.into_iter().collect::<Vec<String>>().join(" ");
+        let members = Vec::from_iter(members).join(" ");
         let members = if members.is_empty() { members } else { format!(" ({members})") };
         let ending = if kind.ends_with('s') { "es" } else { "s" };
         counted(count, &(kind + ending)) + &members

@@ -21,11 +21,28 @@ const SLOW: Duration = Duration::from_millis(250);
 /// Whether a script's request is one that [`Writer`] writes anew from the history.
 pub fn is_rewritten(request: &Request) -> bool {
     use Request::*;
-    matches!(request, Put { .. } | Get { .. } | Delete { .. } | Txn { .. } | Compact { .. })
-        || matches!(request, Watch { .. } | WatchEvents { .. } | WatchCancel { .. })
-        || matches!(request, LeaseGrant { .. } | LeaseRevoke { .. } | LeaseKeepAlive { .. })
-        || matches!(request, LeaseTimeToLive { .. } | LeaseList | Hash { .. } | HashDatabase)
-        || matches!(request, MemberList { .. } | AlarmList | Status | Concurrency(_))
+    matches!(
+        request,
+        Put { .. }
+            | Get { .. }
+            | Delete { .. }
+            | Txn { .. }
+            | Compact { .. }
+            | Watch { .. }
+            | WatchEvents { .. }
+            | WatchCancel { .. }
+            | LeaseGrant { .. }
+            | LeaseRevoke { .. }
+            | LeaseKeepAlive { .. }
+            | LeaseTimeToLive { .. }
+            | LeaseList
+            | Hash { .. }
+            | HashDatabase
+            | MemberList { .. }
+            | AlarmList
+            | Status
+            | Concurrency(_)
+    )
 }
 
 /// What an operation has done with keys. A transaction without a response has two alternatives.

@@ -12,7 +12,7 @@ use super::fit::Stage;
 use super::lineup::{Lineup, Turn};
 use super::profiles::{LOSSES, Part, ProfileLines};
 use super::timing::Timing;
-use super::{Drawn, Swarm, broken, names, option, options, script};
+use super::{Drawn, Swarm, fault_phases, names, option, options, script};
 
 /// The faults last for at least so many election timeouts, so that several leaders are replaced.
 const ELECTIONS_MIN: u32 = 6;
@@ -68,7 +68,7 @@ impl Swarm {
         statements.extend(cluster.setup.iter().cloned());
         statements.extend(self.anchor(true));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
-        statements.extend(broken(nemeses, phase, 1, Duration::ZERO));
+        statements.extend(fault_phases(nemeses, phase, 1, Duration::ZERO));
         statements.extend(self.ending(streams, without));
         let story = story(seed, cluster.members, &profiles, workloads, nemeses, phase);
         Drawn {

@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use detsim_language::ast::Named;
 use detsim_language::value::show_duration;
+use detsim_record::words::{and, counted};
 
 use super::profiles::SwarmProfile;
 use super::timing::Timing;
 
 fn listed(named: &[Named]) -> String {
-    let kinds: Vec<&str> = named.iter().map(|named| named.kind.as_str()).collect();
-    match kinds.split_last() {
-        Some((last, [])) => (*last).to_owned(),
-        Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
-        None => "nothing".to_owned(),
+    if named.is_empty() {
+        return "nothing".to_owned();
     }
+    and(named.iter().map(|named| named.kind.clone()).collect())
 }
 
 pub fn members(size: usize) -> String {
-    if size == 1 { "1 member".to_owned() } else { format!("{size} members") }
+    counted(size, "members")
 }
 
 pub fn story(
@@ -35,9 +34,10 @@ pub fn story(
     let lasts = show_duration(faults);
     let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
     let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
-    match workloads.is_empty() && nemeses.is_empty() {
-        true => format!("Drawn with seed {seed}: {size}.{from}"),
-        false => format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.{from}"),
+    if workloads.is_empty() && nemeses.is_empty() {
+        format!("Drawn with seed {seed}: {size}.{from}")
+    } else {
+        format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.{from}")
     }
 }
 
@@ -51,10 +51,8 @@ pub fn features(
     let mut features = vec![members(size)];
     features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
     features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
-    let election = timing.election_ms;
-    let timeout = timing.timeout_ms;
-    features.push(format!("election-timeout {election}ms"));
-    features.push(format!("client-timeout {timeout}ms"));
+    features.push(format!("election-timeout {}ms", timing.election_ms));
+    features.push(format!("client-timeout {}ms", timing.timeout_ms));
     features.extend((phases > 1).then(|| "two spells of faults".to_owned()));
     features
 }

@@ -72,7 +72,7 @@ impl Swarm {
     /// Half of the seeds that send bytes over simulated TCP have a window that fills up.
     pub(super) fn small_tcp_window(&self, streams: &Streams, has_bytes: bool) -> Option<Statement> {
         let can_fill = self.has(Capability::VirtualTime) && (has_bytes || !self.has_option("wire"));
-        let is_drawn = can_fill && streams.stream("swarm/tcp-window").below(2) == 0;
+        let is_drawn = can_fill && streams.stream("swarm/tcp-window").one_in(2);
         is_drawn.then(|| super::option("tcp-window", Value::Size(64 << 10)))
     }
 
@@ -246,19 +246,23 @@ impl Swarm {
     /// hashes. `converge` does so only after it has put a key of its own.
     pub(super) fn anchor(&self, compares: bool) -> Option<Statement> {
         let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
-        let key = ANCHOR.to_owned();
-        let value = "stays".to_owned();
-        let request = Request::Put { key, value, size: 0, lease: 0, prev_kv: false };
+        let request = Request::Put {
+            key: ANCHOR.to_owned(),
+            value: "stays".to_owned(),
+            size: 0,
+            lease: 0,
+            prev_kv: false,
+        };
         (is_avoided && compares).then_some(Statement::Operation(Operation::new(request)))
     }
 
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {
         if !self.has(Capability::RangeStream) {
-            workload.settings.0.retain(|(name, _)| name != "streams");
+            unset(&mut workload, "streams");
         }
         // Only the Raft log shows what a service has written.
         if !self.shows_log() {
-            workload.settings.0.retain(|(name, _)| name != "service");
+            unset(&mut workload, "service");
         }
         workload
     }
@@ -275,8 +279,7 @@ impl Swarm {
                     (time.as_millis() * stage.phase.as_millis() / high.as_millis() / 2) as u64,
                 )
             };
-            nemesis.settings.0.retain(|(name, _)| name != "every");
-            nemesis.settings.0.push(("every".to_owned(), Value::Span(share(low), share(high))));
+            set(&mut nemesis, "every", Value::Span(share(low), share(high)));
         }
         Some(nemesis)
     }
@@ -285,7 +288,7 @@ impl Swarm {
     pub(super) fn fit_nemesis(&self, mut nemesis: Named) -> Option<Named> {
         if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
             "kill".clone_into(&mut nemesis.kind);
-            nemesis.settings.0.retain(|(name, _)| name != "busy");
+            unset(&mut nemesis, "busy");
         }
         if self.lacks_code(&nemesis) {
             return None;
@@ -302,8 +305,7 @@ impl Swarm {
             if words.is_empty() {
                 return None;
             } else if words.len() < count {
-                nemesis.settings.0.retain(|(other, _)| *other != name);
-                nemesis.settings.0.push((name, Value::Words(words)));
+                set(&mut nemesis, &name, Value::Words(words));
             }
         }
         self.can(entry).then_some(nemesis)
@@ -329,7 +331,15 @@ pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
 pub(super) fn without_power_loss(nemesis: &mut Named) {
     let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind);
     if entry.is_some_and(|it| it.parameters.iter().any(|it| it.name == "power")) {
-        nemesis.settings.0.retain(|(name, _)| name != "power");
-        nemesis.settings.0.push(("power".to_owned(), Value::Percent(0)));
+        set(nemesis, "power", Value::Percent(0));
     }
+}
+
+fn unset(named: &mut Named, name: &str) {
+    named.settings.0.retain(|(other, _)| other != name);
+}
+
+fn set(named: &mut Named, name: &str, value: Value) {
+    unset(named, name);
+    named.settings.0.push((name.to_owned(), value));
 }

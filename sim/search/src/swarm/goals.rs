@@ -14,7 +14,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::capability::Capability;
-use detsim_record::{Body, Call, Command, Leadership, Operation, Outcome, RunRecord, Time};
+use detsim_record::{
+    Body, Call, Command, Leadership, Operation, Outcome, RaftRole, RunRecord, Time,
+};
 use detsim_spec::exits;
 
 use self::evidence::Evidence;
@@ -72,52 +74,107 @@ pub(super) const COVERED: [(&str, &str); 11] = [
 
 /// All goals.
 pub const GOALS: &[Goal] = &[
-    goal("two-leaders", "two members acted as leader at once, in different terms", two_leaders),
-    goal(
-        "stale-leader-asked",
-        "a client sent a request to a deposed leader",
-        stale_leader_requested,
-    ),
-    goal("stale-leader-wrote", "a client wrote through a deposed leader", stale_write),
+    goal("two-leaders", "two members acted as leader at once, in different terms", |run| {
+        run.succession(|old, new| old.holds(new.from))
+    }),
+    goal("stale-leader-asked", "a client sent a request to a deposed leader", |run| {
+        run.invocation(|operation| goes_to_deposed_leader(run, operation))
+    }),
+    goal("stale-leader-wrote", "a client wrote through a deposed leader", |run| {
+        run.invocation(|operation| {
+            operation.call.is_write() && goes_to_deposed_leader(run, operation)
+        })
+    }),
     goal("split-vote", "two members campaigned in a term that nobody won", split_vote).inside(),
     goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all)
         .needing(&[Capability::PowerLoss]),
     goal("entries-lost-at-restart", "a member restarted with a shorter raft log", lost_at_restart)
         .inside(),
-    goal("torn-tail-repaired", "a member truncated the torn tail of its log", torn_tail).inside(),
-    goal("disk-ended-a-member", "a member exited because its disk failed", disk_ended),
+    goal("torn-tail-repaired", "a member truncated the torn tail of its log", |run| {
+        run.record.internals.repairs.first().map(|repair| repair.at)
+    })
+    .inside(),
+    goal("disk-ended-a-member", "a member exited because its disk failed", |run| {
+        Some(run.record.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
+    }),
     goal(
         "conf-changes-in-succession",
         "a configuration change was requested while another was pending",
         changes_in_succession,
     ),
-    goal("learner-promoted", "a learner became a voter", learner_promoted),
-    goal("learner-not-ready", "a lagging learner was refused promotion", learner_not_ready),
-    goal("proposal-dropped", "raft dropped a proposal", proposal_dropped),
-    goal("leader-lost-in-flight", "a request failed because the leader changed", leader_lost),
-    goal("request-timed-out", "a request timed out at a member", timed_out),
-    goal("unknown-applied", "a write of unknown outcome took effect", unknown_applied).simulated(),
+    goal("learner-promoted", "a learner became a voter", |run| {
+        run.success(|operation, _| matches!(operation.call, Call::MemberPromote { .. }))
+    }),
+    goal("learner-not-ready", "a lagging learner was refused promotion", |run| {
+        run.error(&["can only promote a learner member which is in sync with leader"])
+    }),
+    goal("proposal-dropped", "raft dropped a proposal", |run| {
+        run.error(&["raft proposal dropped"])
+    }),
+    goal("leader-lost-in-flight", "a request failed because the leader changed", |run| {
+        run.error(&["leader changed", "previous leader failure"])
+    }),
+    goal("request-timed-out", "a request timed out at a member", |run| {
+        run.error(&["etcdserver: request timed out"])
+    }),
+    goal("unknown-applied", "a write of unknown outcome took effect", |run| {
+        run.invocation(|operation| {
+            is_unknown(operation) && run.committed_at(operation.id).is_some()
+        })
+    })
+    .simulated(),
     goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost).inside(),
-    goal("applied-after-timeout", "a write took effect after its client gave up", applied_late)
-        .simulated(),
-    goal("txn-else", "a transaction took its else branch", txn_else),
-    goal("txn-then", "a transaction with conditions took its then branch", txn_then),
-    goal("read-compacted", "a read asked for a revision that was compacted", read_compacted),
-    goal("read-future", "a read asked for a future revision", read_future),
-    goal("compaction-met-watch", "a watch was canceled by a compaction", compaction_met_watch),
-    goal("watch-fragmented", "the events of a revision came in fragments", watch_fragmented),
-    goal("compacted-by-itself", "the leader compacted history automatically", compacts_itself)
-        .simulated(),
-    goal("alarm-raised", "a member raised an alarm by itself", alarm_raised).simulated(),
+    goal("applied-after-timeout", "a write took effect after its client gave up", |run| {
+        run.invocation(|operation| {
+            run.committed_at(operation.id).is_some_and(|at| at > operation.completed)
+        })
+    })
+    .simulated(),
+    goal("txn-else", "a transaction took its else branch", |run| {
+        run.success(|_, reply| matches!(&reply.body, Body::Txn(txn) if !txn.succeeded))
+    }),
+    goal("txn-then", "a transaction with conditions took its then branch", |run| {
+        run.success(|operation, reply| match (&operation.call, &reply.body) {
+            (Call::Txn(txn), Body::Txn(reply)) => reply.succeeded && !txn.compare.is_empty(),
+            _ => false,
+        })
+    }),
+    goal("read-compacted", "a read asked for a revision that was compacted", |run| {
+        run.error(&["required revision has been compacted"])
+    }),
+    goal("read-future", "a read asked for a future revision", |run| {
+        run.error(&["required revision is a future revision"])
+    }),
+    goal("compaction-met-watch", "a watch was canceled by a compaction", |run| {
+        run.watch_message(|message| message.canceled && message.compact_revision > 0)
+    }),
+    goal("watch-fragmented", "the events of a revision came in fragments", |run| {
+        run.watch_message(|message| message.fragment)
+    }),
+    goal("compacted-by-itself", "the leader compacted history automatically", |run| {
+        own_proposal(run, |call| matches!(call, Call::Compact { .. }))
+    })
+    .simulated(),
+    goal("alarm-raised", "a member raised an alarm by itself", |run| {
+        own_proposal(run, |call| matches!(call, Call::AlarmRaise(_)))
+    })
+    .simulated(),
     goal(
         "wrong-watch-in-company",
         "an invalid watch shared its stream with one that received events",
         wrong_in_company,
     ),
-    goal("watch-progress", "an idle watch got a progress notification", watch_progress),
+    goal("watch-progress", "an idle watch got a progress notification", |run| {
+        run.watch_message(|message| message.progress)
+    }),
     goal("watch-leaderless", "a watch ended because its member had no leader", watch_leaderless),
-    goal("large-value", "a value of more than a megabyte was written", large_value),
-    goal("lease-expired", "a lease expired", lease_expired).simulated(),
+    goal("large-value", "a value of more than a megabyte was written", |run| {
+        run.success(|it, _| matches!(&it.call, Call::Put(put) if put.value.0.len() > 1 << 20))
+    }),
+    goal("lease-expired", "a lease expired", |run| {
+        run.commit(|entry| matches!(entry.command, Command::LeaseExpired { .. }))
+    })
+    .simulated(),
     goal(
         "lease-expired-unrenewed",
         "a lease expired after its renewal failed",
@@ -128,17 +185,13 @@ pub const GOALS: &[Goal] = &[
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
     goal("write-race", "two clients wrote a key at the same time", write_race),
-    goal(
-        "transfer-abandoned",
-        "a member received only part of a raft snapshot",
-        subjects::transfer_abandoned,
-    )
+    goal("transfer-abandoned", "a member received only part of a raft snapshot", |run| {
+        run.sample(|sample| sample.paths.abandoned_transfers > 0)
+    })
     .inside(),
-    goal(
-        "round-lingered",
-        "a member delayed a ReadIndex request to batch more reads",
-        subjects::round_lingered,
-    )
+    goal("round-lingered", "a member delayed a ReadIndex request to batch more reads", |run| {
+        run.sample(|sample| sample.paths.lingered > 0)
+    })
     .inside(),
     goal(
         "posts-only",
@@ -162,34 +215,35 @@ pub const GOALS: &[Goal] = &[
     goal(
         "unsafe-change-refused",
         "a membership change was refused because it would endanger the quorum",
-        subjects::unsafe_change_refused,
+        |run| run.error(&["unhealthy cluster"]),
     ),
-    goal(
-        "transfer-timed-out",
-        "a leadership transfer did not complete",
-        subjects::transfer_timed_out,
-    ),
-    goal(
-        "term-raised-alone",
-        "a candidate without pre-vote campaigned again",
-        subjects::term_raised_alone,
-    ),
+    goal("transfer-timed-out", "a leadership transfer did not complete", |run| {
+        run.invocation(|operation| {
+            matches!(operation.call, Call::MoveLeader { .. })
+                && matches!(operation.outcome, Some(Outcome::Unknown(_)))
+        })
+    }),
+    goal("term-raised-alone", "a candidate without pre-vote campaigned again", |run| {
+        run.raft_step(|before, after| {
+            (before.role, after.role) == (RaftRole::Candidate, RaftRole::Candidate)
+                && before.term < after.term
+        })
+    }),
     goal("messages-reordered", "a raft message overtook another", subjects::messages_reordered)
         .inside(),
-    goal(
-        "lease-checkpointed",
-        "a leader checkpointed the remaining TTL of leases",
-        subjects::lease_checkpointed,
-    )
+    goal("lease-checkpointed", "a leader checkpointed the remaining TTL of leases", |run| {
+        run.commit(|entry| matches!(entry.command, Command::LeaseCheckpoints(_)))
+    })
     .simulated(),
-    goal("range-streamed", "a range was read in chunks", subjects::range_streamed)
-        .needing(&[Capability::RangeStream]),
-    goal("request-denied", "a request lacked permission", subjects::request_denied).simulated(),
-    goal(
-        "request-outdated",
-        "users or roles changed while a request was in flight",
-        subjects::request_outdated,
-    )
+    goal("range-streamed", "a range was read in chunks", |run| {
+        run.success(|operation, _| matches!(&operation.call, Call::Range(range) if range.streamed))
+    })
+    .needing(&[Capability::RangeStream]),
+    goal("request-denied", "a request lacked permission", |run| run.error(&["permission denied"]))
+        .simulated(),
+    goal("request-outdated", "users or roles changed while a request was in flight", |run| {
+        run.error(&["revision of auth store is old"])
+    })
     .simulated(),
     goal(
         "right-revoked",
@@ -208,21 +262,20 @@ pub const GOALS: &[Goal] = &[
         "a linearizable read succeeded after half a second or more",
         subjects::read_delayed,
     ),
-    goal(
-        "overloaded",
-        "a member refused writes because it was behind in applying",
-        subjects::overloaded,
-    )
+    goal("overloaded", "a member refused writes because it was behind in applying", |run| {
+        run.error(&["too many requests"])
+    })
     .inside(),
-    goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).simulated(),
+    goal("downgrade-refused", "a downgrade was refused", |run| {
+        run.error(&["invalid downgrade target", "downgrade job in progress"])
+    })
+    .simulated(),
     goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
         .inside(),
     goal("forced", "a member served after --force-new-cluster", subjects::forced).simulated(),
-    goal(
-        "hash-after-compaction",
-        "a member answered HashKV after a compaction",
-        subjects::hash_after_compaction,
-    ),
+    goal("hash-after-compaction", "a member answered HashKV after a compaction", |run| {
+        run.success(|_, reply| matches!(reply.body, Body::HashKv { compact_revision: 1.., .. }))
+    }),
     goal(
         "hash-beside-write",
         "a write was in flight during a HashKV request",
@@ -235,19 +288,19 @@ pub const GOALS: &[Goal] = &[
         subjects::snapshot_unused,
     )
     .inside(),
-    goal(
-        "short-log-refused",
-        "a member exited because its log lacked entries",
-        subjects::short_log,
-    )
+    goal("short-log-refused", "a member exited because its log lacked entries", |run| {
+        Some(run.record.history.exits.iter().find(|exit| exit.reason.contains("[lastIndex("))?.at)
+    })
     .simulated(),
     goal(
         "lease-asked-at-once",
         "a lease was renewed or inspected within 100 ms of its grant",
         subjects::lease_asked_at_once,
     ),
-    goal("start-refused", "a member refused to start with wrong flags", subjects::start_refused)
-        .simulated(),
+    goal("start-refused", "a member refused to start with wrong flags", |run| {
+        Some(run.record.history.exits.iter().find(|exit| exit.expected)?.at)
+    })
+    .simulated(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)
         .needing(&[Capability::Backups]),
 ];
@@ -263,32 +316,20 @@ pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
 }
 
-fn two_leaders(it: &Evidence<'_>) -> Option<Time> {
-    it.succession(|old, new| old.holds(new.from))
-}
-
-fn stale(it: &Evidence<'_>, operation: &Operation) -> bool {
+fn goes_to_deposed_leader(run: &Evidence<'_>, operation: &Operation) -> bool {
     let at = operation.invoked;
     let is_led =
         |leadership: &&Leadership| leadership.member == operation.member && leadership.holds(at);
-    it.leaderships.iter().filter(is_led).any(|leadership| {
-        it.leaderships.iter().any(|other| other.term > leadership.term && other.from <= at)
+    run.leaderships.iter().filter(is_led).any(|leadership| {
+        run.leaderships.iter().any(|other| other.term > leadership.term && other.from <= at)
     })
 }
 
-fn stale_leader_requested(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| stale(it, operation))
-}
-
-fn stale_write(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| operation.call.is_write() && stale(it, operation))
-}
-
-fn split_vote(it: &Evidence<'_>) -> Option<Time> {
+fn split_vote(run: &Evidence<'_>) -> Option<Time> {
     let mut candidates = BTreeMap::new();
-    let split = it.run.internals.votes.iter().find(|vote| {
+    let split = run.record.internals.votes.iter().find(|vote| {
         let first = *candidates.entry((vote.cluster, vote.term)).or_insert(vote.candidate);
-        first != vote.candidate && !it.is_led(vote.cluster, vote.term)
+        first != vote.candidate && !run.is_led(vote.cluster, vote.term)
     });
     split.map(|vote| vote.at)
 }
@@ -296,25 +337,17 @@ fn split_vote(it: &Evidence<'_>) -> Option<Time> {
 fn power_loss_of_all(evidence: &Evidence<'_>) -> Option<Time> {
     let losses = &evidence.facts().processes.power_losses;
     let mut instants = losses.chunk_by(|(at, _), (next, _)| at == next);
-    Some(instants.find(|hosts| hosts.len() == evidence.run.history.members.len())?[0].0)
+    Some(instants.find(|hosts| hosts.len() == evidence.record.history.members.len())?[0].0)
 }
 
-fn lost_at_restart(it: &Evidence<'_>) -> Option<Time> {
-    let (_, after) = it.restarts().find(|(before, after)| after.last_index < before.last_index)?;
+fn lost_at_restart(run: &Evidence<'_>) -> Option<Time> {
+    let (_, after) = run.restarts().find(|(before, after)| after.last_index < before.last_index)?;
     Some(after.at)
 }
 
-fn torn_tail(it: &Evidence<'_>) -> Option<Time> {
-    it.run.internals.repairs.first().map(|repair| repair.at)
-}
-
-fn disk_ended(it: &Evidence<'_>) -> Option<Time> {
-    Some(it.run.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
-}
-
-fn changes_in_succession(it: &Evidence<'_>) -> Option<Time> {
+fn changes_in_succession(run: &Evidence<'_>) -> Option<Time> {
     let mut until = Time::ZERO;
-    let mut changes = it.operations().filter(|operation| operation.call.is_membership_change());
+    let mut changes = run.operations().filter(|operation| operation.call.is_membership_change());
     changes.find_map(|operation| {
         let is_under_way = operation.invoked < until;
         until = until.max(operation.completed);
@@ -322,34 +355,18 @@ fn changes_in_succession(it: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-fn learner_promoted(it: &Evidence<'_>) -> Option<Time> {
-    it.success(|operation, _| matches!(operation.call, Call::MemberPromote { .. }))
-}
-
-fn learner_not_ready(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["can only promote a learner member which is in sync with leader"])
-}
-
 /// The first commit of a matching call that a member proposed on its own, without a client.
-fn own_proposal(it: &Evidence<'_>, predicate: fn(&Call) -> bool) -> Option<Time> {
-    it.commit(|entry| {
+fn own_proposal(run: &Evidence<'_>, predicate: fn(&Call) -> bool) -> Option<Time> {
+    run.commit(|entry| {
         entry.op.is_none() && matches!(&entry.command, Command::Client(call) if predicate(call))
     })
 }
 
-fn compacts_itself(it: &Evidence<'_>) -> Option<Time> {
-    own_proposal(it, |call| matches!(call, Call::Compact { .. }))
-}
-
-fn alarm_raised(it: &Evidence<'_>) -> Option<Time> {
-    own_proposal(it, |call| matches!(call, Call::AlarmRaise(_)))
-}
-
-fn wrong_in_company(it: &Evidence<'_>) -> Option<Time> {
-    let with_events = it.run.history.watched.iter().filter(|it| !it.message.events.is_empty());
+fn wrong_in_company(run: &Evidence<'_>) -> Option<Time> {
+    let with_events = run.record.history.watched.iter().filter(|it| !it.message.events.is_empty());
     let reported: BTreeSet<_> = with_events.map(|watched| watched.op).collect();
     let shared = || {
-        it.operations().filter_map(|operation| match &operation.call {
+        run.operations().filter_map(|operation| match &operation.call {
             Call::Watch(watch) if watch.stream > 0 => Some((operation, watch)),
             _ => None,
         })
@@ -369,94 +386,32 @@ fn wrong_in_company(it: &Evidence<'_>) -> Option<Time> {
     Some(wrong.invoked)
 }
 
-fn proposal_dropped(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["raft proposal dropped"])
-}
-
-fn leader_lost(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["leader changed", "previous leader failure"])
-}
-
-fn timed_out(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["etcdserver: request timed out"])
-}
-
 fn is_unknown(operation: &Operation) -> bool {
     matches!(operation.outcome, None | Some(Outcome::Unknown(_)))
 }
 
-fn unknown_applied(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| is_unknown(operation) && it.committed_at(operation.id).is_some())
-}
-
-fn unknown_lost(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| {
+fn unknown_lost(run: &Evidence<'_>) -> Option<Time> {
+    run.invocation(|operation| {
         let is_write = operation.call.is_write();
-        is_write && is_unknown(operation) && it.committed_at(operation.id).is_none()
+        is_write && is_unknown(operation) && run.committed_at(operation.id).is_none()
     })
 }
 
-fn applied_late(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| {
-        it.committed_at(operation.id).is_some_and(|at| at > operation.completed)
-    })
-}
-
-fn txn_else(it: &Evidence<'_>) -> Option<Time> {
-    it.success(|_, reply| matches!(&reply.body, Body::Txn(txn) if !txn.succeeded))
-}
-
-fn txn_then(it: &Evidence<'_>) -> Option<Time> {
-    it.success(|operation, reply| match (&operation.call, &reply.body) {
-        (Call::Txn(txn), Body::Txn(reply)) => reply.succeeded && !txn.compare.is_empty(),
-        _ => false,
-    })
-}
-
-fn read_compacted(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["required revision has been compacted"])
-}
-
-fn read_future(it: &Evidence<'_>) -> Option<Time> {
-    it.error(&["required revision is a future revision"])
-}
-
-fn compaction_met_watch(it: &Evidence<'_>) -> Option<Time> {
-    it.watch_message(|message| message.canceled && message.compact_revision > 0)
-}
-
-fn watch_fragmented(it: &Evidence<'_>) -> Option<Time> {
-    it.watch_message(|message| message.fragment)
-}
-
-fn watch_progress(it: &Evidence<'_>) -> Option<Time> {
-    it.watch_message(|message| message.progress)
-}
-
-fn watch_leaderless(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| {
-        let is_refused =
-            matches!(&operation.outcome, Some(Outcome::Fail(text)) if text.contains("no leader"));
+fn watch_leaderless(run: &Evidence<'_>) -> Option<Time> {
+    run.invocation(|operation| {
+        let is_refused = operation.outcome.as_ref().is_some_and(|it| it.failed_with("no leader"));
         is_refused && matches!(operation.call, Call::Watch(_))
     })
 }
 
-fn large_value(it: &Evidence<'_>) -> Option<Time> {
-    it.success(|it, _| matches!(&it.call, Call::Put(put) if put.value.0.len() > 1 << 20))
-}
-
-fn lease_expired(it: &Evidence<'_>) -> Option<Time> {
-    it.commit(|entry| matches!(entry.command, Command::LeaseExpired { .. }))
-}
-
-fn lease_expired_unrenewed(it: &Evidence<'_>) -> Option<Time> {
+fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
     let mut failed = BTreeMap::new();
-    for operation in it.operations().filter(|it| !matches!(it.outcome, Some(Outcome::Ok(_)))) {
+    for operation in run.operations().filter(|it| it.reply().is_none()) {
         if let Call::LeaseKeepAlive { id } = operation.call {
             failed.entry(id).or_insert(operation.invoked);
         }
     }
-    it.commit(|entry| match entry.command {
+    run.commit(|entry| match entry.command {
         Command::LeaseExpired { id } => {
             failed.get(&id).is_some_and(|requested| *requested < entry.at)
         }
@@ -464,26 +419,25 @@ fn lease_expired_unrenewed(it: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-fn lease_takes_keys(it: &Evidence<'_>) -> Option<Time> {
+fn lease_takes_keys(run: &Evidence<'_>) -> Option<Time> {
     // A revocation that takes keys with it is the only internal entry that moves the revision.
-    let expiries: Vec<u64> = it
-        .run
+    let expiries = run
+        .record
         .internals
         .committed
         .iter()
-        .filter(|entry| matches!(entry.command, Command::LeaseExpired { .. }))
-        .map(|entry| entry.index)
-        .collect();
-    it.application(|before, after| {
+        .filter(|entry| matches!(entry.command, Command::LeaseExpired { .. }));
+    let expiries = Vec::from_iter(expiries.map(|entry| entry.index));
+    run.application(|before, after| {
         after.index == before.index + 1
             && after.revision > before.revision
             && expiries.binary_search(&after.index).is_ok()
     })
 }
 
-fn lease_outlived_leader(it: &Evidence<'_>) -> Option<Time> {
+fn lease_outlived_leader(run: &Evidence<'_>) -> Option<Time> {
     let mut terms = BTreeMap::new();
-    it.success(|_, reply| match reply.body {
+    run.success(|_, reply| match reply.body {
         Body::LeaseKeepAlive { id, ttl_s } if ttl_s > 0 => {
             let term = reply.header.raft_term;
             *terms.entry(id).or_insert(term) < term
@@ -492,37 +446,30 @@ fn lease_outlived_leader(it: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-fn stale_serializable(it: &Evidence<'_>) -> Option<Time> {
-    let mut newest = (Time::ZERO, 0);
-    let mut seen: Vec<(Time, i64)> = Vec::new();
-    for operation in it.operations() {
-        if let Some(Outcome::Ok(reply)) = &operation.outcome
-            && operation.call.is_write()
-        {
-            seen.push((operation.completed, reply.header.revision));
-        }
-    }
+fn stale_serializable(run: &Evidence<'_>) -> Option<Time> {
+    let writes = run.operations().filter(|operation| operation.call.is_write());
+    let mut seen = Vec::from_iter(
+        writes.filter_map(|write| Some((write.completed, write.reply()?.header.revision))),
+    );
     seen.sort_unstable();
+    let mut newest = 0;
     let mut written = seen.into_iter().peekable();
-    it.success(|operation, reply| {
-        while let Some(next) = written.next_if(|(at, _)| *at < operation.invoked) {
-            newest = (next.0, next.1.max(newest.1));
+    run.success(|operation, reply| {
+        while let Some((_, revision)) = written.next_if(|(at, _)| *at < operation.invoked) {
+            newest = revision.max(newest);
         }
         let is_serializable = matches!(&operation.call, Call::Range(range) if range.serializable);
-        is_serializable && reply.header.revision < newest.1
+        is_serializable && reply.header.revision < newest
     })
 }
 
-fn write_race(it: &Evidence<'_>) -> Option<Time> {
-    let puts = it.operations().filter_map(|operation| match &operation.call {
-        Call::Put(put) => Some((&put.key, operation)),
-        _ => None,
-    });
+fn write_race(run: &Evidence<'_>) -> Option<Time> {
     let mut last: BTreeMap<_, Time> = BTreeMap::new();
-    puts.into_iter().find_map(|(key, operation)| {
-        let ends = last.entry(key).or_insert(Time::ZERO);
+    run.operations().find_map(|operation| {
+        let Call::Put(put) = &operation.call else { return None };
+        let ends = last.entry(&put.key).or_default();
         let races = *ends > operation.invoked;
-        *ends = (*ends).max(operation.completed);
+        *ends = operation.completed.max(*ends);
         races.then_some(operation.invoked)
     })
 }

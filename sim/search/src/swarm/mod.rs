@@ -40,7 +40,7 @@ use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
 use self::describe::{features, story};
-use self::fit::{OF_MEMBERS, Stage, compares_hashes, without_power_loss};
+use self::fit::{Stage, compares_hashes, without_power_loss};
 pub use self::limits::LIMITS;
 use self::lineup::{Lineup, Turn};
 use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};
@@ -50,7 +50,7 @@ use self::timing::Timing;
 /// How many nemeses, by weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
-const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
+const ADDITIONS: [(u64, usize); 2] = [(2, 0), (1, 1)];
 /// Profiles with a shorter or a longer fault phase get no extra workloads or nemeses.
 const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 /// Workloads that are not drawn like the others: `auth` needs the lines of a profile before it,
@@ -66,7 +66,7 @@ const PRODUCTION_PER_10K: u32 = 2_700;
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 /// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
-const HABITS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
+const CLIENT_OPTIONS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
 /// Where clients stop early, one seed in this many keeps a few until recovery is due.
 const QUIET_CLIENTS_ONE_IN: u64 = 12;
 /// Feature gates that real servers get beside those in `FLAGS`, each in a quarter of the seeds.
@@ -140,7 +140,6 @@ pub struct Swarm {
 impl Swarm {
     /// For a world whose servers take every flag.
     pub fn new(scale: &'static Scale, capabilities: Capabilities) -> Swarm {
-        let takes = Arc::new(|_: &Flag| true);
         Swarm {
             scale,
             faults: scale.faults,
@@ -148,7 +147,7 @@ impl Swarm {
             accept: None,
             defects: Vec::new(),
             capabilities,
-            takes,
+            takes: Arc::new(|_| true),
             has_code: Arc::new(|_| true),
             limits: Vec::new(),
         }
@@ -250,7 +249,7 @@ impl Swarm {
         if has_parts {
             self.adapt(&mut given, &stage, timing.election_ms);
         }
-        let (mut workloads, nemeses) = self.company(streams, &given, &stage);
+        let (mut workloads, nemeses) = self.workloads_and_nemeses(streams, &given, &stage);
         let phases = if given.has_fault_phase() { phases } else { 0 };
         flags.extend(self.verification(&flags, &nemeses, &given, streams));
         // With its default, Go collects etcd's small heap so often that a seed costs 5 % more.
@@ -289,7 +288,7 @@ impl Swarm {
         if self.scale.saves_requests
             || is_prepared
             || faults < *BUSY.start()
-            || streams.stream("swarm/early").below(2) == 0
+            || streams.stream("swarm/early").one_in(2)
         {
             statements
                 .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
@@ -297,7 +296,7 @@ impl Swarm {
         statements.extend(anchor);
         statements.extend(given.procedure.into_iter().chain(given.requests));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
-        statements.extend(broken(&nemeses, faults, phases, self.scale.between));
+        statements.extend(fault_phases(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
         statements.extend(self.ending(streams, &given.without));
 
@@ -331,13 +330,13 @@ impl Swarm {
         let mut statements = vec![Statement::Do(Action::Heal(None))];
         if self.scale.saves_requests {
             statements.extend([Statement::Wait(Duration::from_millis(500)), Statement::Settle]);
-            if streams.stream("swarm/quiet-clients").below(QUIET_CLIENTS_ONE_IN) == 0 {
+            if streams.stream("swarm/quiet-clients").one_in(QUIET_CLIENTS_ONE_IN) {
                 let settings = Settings(vec![("rate".to_owned(), Value::Rate(4))]);
                 statements.push(Statement::Workload(Named { kind: "wr".to_owned(), settings }));
             }
         }
         statements.push(Statement::Converge { within: None });
-        let restart = start_again(streams, self.scale, without);
+        let restart = final_restart(streams, self.scale, without);
         statements.extend(restart.into_iter().filter_map(|it| self.fit(it)));
         statements.push(Statement::Converge { within: None });
         statements.extend(read_all());
@@ -346,7 +345,7 @@ impl Swarm {
     }
 
     /// The profile's workloads and nemeses, plus randomly drawn ones.
-    fn company(
+    fn workloads_and_nemeses(
         &self,
         streams: &Streams,
         given: &ProfileLines,
@@ -359,7 +358,7 @@ impl Swarm {
             let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
                 (true, _) => &[(1, 0)],
                 (false, true) => alone,
-                (false, false) => &BESIDE,
+                (false, false) => &ADDITIONS,
             };
             *streams.stream(&format!("swarm/{of}")).weigh(weights)
         };
@@ -412,8 +411,7 @@ impl Swarm {
             return Settings(vec![("production".to_owned(), Value::Switch)]);
         }
         let word = |word: &str| Value::Words(vec![word.to_owned()]);
-        let switch =
-            |name, one_in| (name, (stream(name).below(one_in) == 0).then_some(Value::Switch));
+        let switch = |name, one_in| (name, (stream(name).one_in(one_in)).then_some(Value::Switch));
         let one_of = |name, words: &[Option<&str>]| (name, stream(name).pick(words).map(word));
         let drawn = [
             ("wire", Some(word(Options::draw_wire(streams)))),
@@ -445,7 +443,7 @@ impl Swarm {
         let is_on = |(name, per_10k): &(&str, u32)| {
             streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
         };
-        let switches = HABITS.into_iter().filter(is_on);
+        let switches = CLIENT_OPTIONS.into_iter().filter(is_on);
         let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
         let monitor = VOCABULARY.workloads.iter().filter(|it| it.name == "monitor");
         (
@@ -482,12 +480,11 @@ impl Swarm {
         let drawn = all.filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
-            let values =
-                fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values))?;
+            let values = fixed.map(|it| it.1).or_else(|| (stream.one_in(2)).then_some(values))?;
             Some(Flag::new(name, stream.pick::<&str>(values)))
         });
         let is_on = |gate: &&str| {
-            self.has_sandboxed_etcd() && streams.stream(&format!("swarm/gate/{gate}")).below(4) == 0
+            self.has_sandboxed_etcd() && streams.stream(&format!("swarm/gate/{gate}")).one_in(4)
         };
         let gates = GATES.into_iter().filter(is_on).map(|gate| Flag::new("feature-gates", gate));
         let mut flags = given.clone();
@@ -541,7 +538,12 @@ fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
 }
 
 /// Splits the fault time into `phases` phases, with a heal and a pause between them.
-fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -> Vec<Statement> {
+fn fault_phases(
+    nemeses: &[Named],
+    faults: Duration,
+    phases: u32,
+    between: Duration,
+) -> Vec<Statement> {
     let mut statements = Vec::new();
     for phase in 0..phases {
         if phase > 0 {
@@ -554,7 +556,7 @@ fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -
 }
 
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
-fn start_again(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statement> {
+fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statement> {
     let possible: Vec<_> =
         scale.last_stops.iter().copied().filter(|it| !without.contains(&it.1)).collect();
     if possible.is_empty() {
@@ -576,9 +578,12 @@ fn start_again(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statem
 fn read_all() -> [Statement; 2] {
     let local = vec![("serializable".to_owned(), Value::Switch)];
     [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {
-        let key = "\0".to_owned();
-        let extent = Extent::To("\0".to_owned());
-        let request = Request::Get { key, extent, revision: 0.into(), how: Settings(how) };
+        let request = Request::Get {
+            key: "\0".to_owned(),
+            extent: Extent::To("\0".to_owned()),
+            revision: 0.into(),
+            how: Settings(how),
+        };
         Statement::Operation(Operation {
             via,
             expect: vec![Answer::Any],

@@ -167,7 +167,6 @@ impl SwarmProfile {
     ) -> Result<SwarmProfile, Vec<SyntaxError>> {
         let (line, settings) = template.profile().ok_or_else(|| invalid(file, 1, NO_PROFILE))?;
         let settings = settings.to_owned();
-        let without = Vec::new();
         let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
         let mut profile = SwarmProfile {
             name: name.replace('-', " "),
@@ -178,7 +177,7 @@ impl SwarmProfile {
             restores: false,
             sizes: template.sizes(),
             template,
-            without,
+            without: Vec::new(),
             turns: 1,
             flags: BTreeMap::new(),
             nemeses: BTreeSet::new(),

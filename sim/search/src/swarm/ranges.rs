@@ -70,7 +70,7 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
         let mut stream = streams.stream(&format!("{path}/{}", parameter.name));
         let fixed = find(scale.parameters, entry.name, parameter);
         let fixed = fixed.and_then(|choices| parameter.kind.read(stream.pick::<&str>(choices)));
-        let is_drawn = fixed.is_some() || stream.below(2) == 0;
+        let is_drawn = fixed.is_some() || stream.one_in(2);
         let value = fixed.or_else(|| value(entry.name, parameter, &mut stream));
         let is_default = value == parameter.kind.read(parameter.default);
         let value = value.filter(|_| is_drawn && !is_default)?;
@@ -117,10 +117,7 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Size(bytes) => Some(Value::Size(scaled(bytes))),
         // Scaling would never enable a feature that is off by default.
         Value::Percent(0) => Some(Value::Percent(*stream.pick(&[1_000, 5_000]))),
-        Value::Percent(rate) => {
-            let most = [10_000, scaled(u64::from(rate)) as u32];
-            Some(Value::Percent(most.into_iter().min().unwrap_or(rate)))
-        }
+        Value::Percent(rate) => Some(Value::Percent((scaled(u64::from(rate)) as u32).min(10_000))),
         Value::Duration(time) => Some(Value::Duration(stretched(time))),
         Value::Span(low, high) => Some(Value::Span(stretched(low), stretched(high))),
         Value::Words(words) => match parameter.kind {
@@ -144,7 +141,7 @@ fn drawable<'a>(words: &[&'a str]) -> Vec<&'a str> {
 fn some(words: &[&str], stream: &mut Stream) -> Value {
     let sure = stream.below(words.len() as u64) as usize;
     let drawn = words.iter().enumerate().filter(|(index, _)| {
-        let is_on = stream.below(2) == 0;
+        let is_on = stream.one_in(2);
         is_on || *index == sure
     });
     Value::Words(drawn.map(|(_, word)| (*word).to_owned()).collect())

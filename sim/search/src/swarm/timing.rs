@@ -42,11 +42,9 @@ impl Timing {
         let pairs: Vec<(u64, u64)> =
             pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
         let mut stream = streams.stream("swarm/timeouts");
-        let is_usual = stream.below(scale.usual_one_in) == 0;
-        let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
-            (true, _) => (100, 1_000),
-            (false, drawn) => drawn,
-        };
+        let is_usual = stream.one_in(scale.usual_one_in);
+        let drawn = *stream.pick(&pairs);
+        let (heartbeat_ms, election_ms) = if is_usual { (100, 1_000) } else { drawn };
         let set = |name: &str| given.iter().find(|it| it.name == name)?.choices[0].parse().ok();
         let heartbeat_ms = set("heartbeat-interval").unwrap_or(heartbeat_ms);
         let election_ms = set("election-timeout").unwrap_or(election_ms);

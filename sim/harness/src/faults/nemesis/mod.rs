@@ -229,8 +229,7 @@ impl<'a> Strike<'a> {
 
     /// Draws members for `targets=`, and returns the links between them and the other members.
     pub fn peer_links(&mut self) -> Sides {
-        let members = self.view.targets(self.settings, self.stream);
-        self.view.sides(&members, &self.view.others(&members), Direction::Both)
+        self.view.links_of(&self.view.targets(self.settings, self.stream))
     }
 
     /// Draws members for `targets=`, and returns the links between them and the clients.

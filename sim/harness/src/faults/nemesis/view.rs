@@ -59,6 +59,11 @@ impl View {
         Sides { from: self.named(from), to: self.named(to), direction }
     }
 
+    /// The links between these hosts and all other members, in both directions.
+    pub fn links_of(&self, hosts: &[MemberIndex]) -> Sides {
+        self.sides(hosts, &self.others(hosts), Direction::Both)
+    }
+
     /// Whether a fault of peer links may begin. Two must not overlap: ending one would heal both.
     pub fn has_free_peer_links(&self) -> bool {
         !self.has_cuts && self.healthy.len() >= 2

@@ -46,9 +46,7 @@ pub fn require(
     });
     let compared = match (answer, outcome, op.filter(is_watch)) {
         (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),
-        (Answer::Field(comparison), _, watch)
-            if matches!(outcome, Outcome::Ok(_)) || watch.is_some() && may_fail =>
-        {
+        (Answer::Field(comparison), _, watch) if outcome.is_ok() || watch.is_some() && may_fail => {
             fields::compare(comparison, member_id, &raw().fields)
         }
         (Answer::Metric(comparison), Outcome::Ok(_), _) => {
@@ -59,7 +57,7 @@ pub fn require(
         _ => compare(answer, alarm, outcome),
     };
     let Err(found) = compared else {
-        if !matches!(outcome, Outcome::Ok(_)) {
+        if !outcome.is_ok() {
             runner.traffic.last_expected_error = runner.world.now();
         }
         return Ok(());
@@ -91,9 +89,12 @@ fn events_of(history: &History, watch: OpId) -> Vec<String> {
     let watched = history.watched.iter().filter(|watched| watched.op == watch);
     let events = watched.flat_map(|watched| &watched.message.events);
     let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
-    let received = events.map(|event| match event.is_delete {
-        true => format!("delete {}", text(&event.kv.key)),
-        false => format!("put {} {}", text(&event.kv.key), text(&event.kv.value)),
+    let received = events.map(|event| {
+        if event.is_delete {
+            format!("delete {}", text(&event.kv.key))
+        } else {
+            format!("put {} {}", text(&event.kv.key), text(&event.kv.value))
+        }
     });
     received.collect()
 }

@@ -8,7 +8,6 @@ use detsim_language::fault::Fault;
 use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, MemberName};
 
-use crate::cluster::launch::launch;
 use crate::cluster::member::{Member, Process, Restart};
 use crate::run::app_calls::app_index;
 use crate::run::runner::Runner;
@@ -44,13 +43,7 @@ pub fn add_app(
         callees.retain(|it| *it != host && is_named(*it));
         runner.history.apps[index].callees.extend(callees);
     }
-    Ok(runner.world.check_flags(&launch(
-        runner.world,
-        &runner.cluster.members,
-        host,
-        &[],
-        false,
-    ))?)
+    Ok(runner.world.check_flags(&runner.default_launch(host))?)
 }
 
 /// An application's statement and its line, for messages.
@@ -107,12 +100,11 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
         let member = &runner.cluster[host];
         let is_called = runner.cluster.store() == Some(host)
             || runner.history.apps.iter().any(|it| it.callees.contains(&host));
+        // An application may serve or call other applications, and a sidecar may use only files.
+        let has_other_work = is_called || !app.callees.is_empty() || member.on.is_some();
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {
             _ if app.unread.is_some() => continue,
-            _ if member.launch.is_some() && is_called => continue,
-            _ if !app.callees.is_empty() && member.launch.is_some() => continue,
-            // It may work on files alone.
-            _ if member.on.is_some() && member.launch.is_some() => continue,
+            _ if member.launch.is_some() && has_other_work => continue,
             _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
             // The scenario has asked what became of it.
             Some(exit) if exit.expected && member.restart_delay().is_none() => continue,

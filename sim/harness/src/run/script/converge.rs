@@ -25,13 +25,15 @@ use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
 
 /// How long workloads continue past the recovery deadline.
-const BEYOND: Duration = Duration::from_secs(2);
+const PAST_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest that workloads continue after the cluster has recovered.
-const LOOKS_ON: Duration = Duration::from_secs(12);
+const OBSERVATION_MAX: Duration = Duration::from_secs(12);
 /// The pause before a member that the quorum needs tries to join.
-const JOIN_AGAIN: Duration = Duration::from_secs(1);
+const JOIN_RETRY: Duration = Duration::from_secs(1);
 /// A key that no workload uses.
 const PROBE: &str = "detsim-probe";
+/// The pause before a failed probe is sent again.
+const RETRY: Duration = Duration::from_millis(50);
 /// A second of probes: longer than a login or a change of permissions is under way.
 const DENIALS_MAX: u32 = 20;
 /// How many leases an audit revokes.
@@ -39,7 +41,7 @@ const REVOKED_MAX: usize = 4;
 
 /// The linearizable read with which a member is probed.
 pub fn probe_read() -> Call {
-    Call::Range(Range { key: Blob::text(PROBE), ..Range::default() })
+    Call::Range(Range::get(Blob::text(PROBE)))
 }
 
 pub fn is_denial(outcome: &Outcome) -> bool {
@@ -48,7 +50,7 @@ pub fn is_denial(outcome: &Outcome) -> bool {
 }
 
 /// Removes the hosts that were never added, and that follow a leader of their own.
-fn leave_out_strangers(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>) {
+fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>) {
     let (outside, inside): (Vec<MemberIndex>, Vec<MemberIndex>) =
         members.iter().partition(|host| runner.cluster[**host].membership.role == Role::Outside);
     for host in &outside {
@@ -65,37 +67,38 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     // Recovery begins when the last restart has happened.
     await_stopped(runner, &runner.cluster.servers())?;
     let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.recovery_delay;
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     runner.pass_until(until, &mut |runner| runner.requested.is_empty())?;
     // A slow request, such as a physical compaction, must leave the probes time to succeed.
-    let until = until.max(runner.world.now().after(runner.time_limit(BEYOND)));
+    let until = until.max(runner.deadline(PAST_DEADLINE));
     runner.history.survivors.clear();
     let mut clusters = runner.cluster.clusters();
     for cluster in &mut clusters {
-        let leads = await_agreement(runner, cluster, until)?;
-        leave_out_strangers(runner, cluster);
+        let has_leader = await_agreement(runner, cluster, until)?;
+        exclude_foreign_hosts(runner, cluster);
         // A removal that timed out may have been committed after the last list of members.
         let is_unsure = |member: &Member| member.is_stray() && member.is_in_configuration();
         runner.cluster.is_config_doubtful |=
-            leads && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
-        if leads && runner.cluster.is_config_doubtful {
+            has_leader && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
+        if has_leader && runner.cluster.is_config_doubtful {
             resolve_configuration(runner, until)?;
         }
         runner.find_accepted_damage();
         let survivors = survivors_of(runner, cluster);
         runner.history.survivors.extend(survivors.iter().flatten());
-        let missing = match leads {
-            true => probe(runner, cluster, until)?,
-            false => Some("no leader on which all running members agree".to_owned()),
+        let failure = if has_leader {
+            probe(runner, cluster, until)?
+        } else {
+            Some("no leader on which all running members agree".to_owned())
         };
-        if let Some(missing) = missing {
+        if let Some(failure) = failure {
             // The probe may have triggered a fault that was not healed, such as a disk error.
             let survivors = match runner.history.healed {
                 Some(_) => survivors,
                 None => survivors.and(survivors_of(runner, cluster)),
             };
             let survivors = unreachable_voter(runner, cluster).map_or(survivors, Err);
-            return Err(not_recovered(runner, &missing, within, survivors));
+            return Err(not_recovered(runner, &failure, within, survivors));
         }
     }
     // Members that were removed in the meantime, or have failed to join, need not recover.
@@ -105,21 +108,22 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     runner.history.survivors.retain(|member| stays(&runner.cluster[*member]));
     run_past_deadline(runner, &clusters)?;
     settle(runner)?;
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     for cluster in &clusters {
-        let is_level = runner.pass_until(until, &mut |runner| is_level(runner, cluster))?;
-        if !is_level && !says_level(runner, cluster)? {
-            let missing = "members have not applied the same entries";
-            return Err(not_recovered(runner, missing, within, survivors_of(runner, cluster)));
+        let has_caught_up =
+            runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
+        if !has_caught_up && !reports_caught_up(runner, cluster)? {
+            let failure = "members have not applied the same entries";
+            return Err(not_recovered(runner, failure, within, survivors_of(runner, cluster)));
         }
     }
     for cluster in &clusters {
-        hashes(runner, cluster)?;
+        request_hashes(runner, cluster)?;
         if runner.options.audits() {
             let mut survivors = runner.history.survivors.clone();
             survivors.retain(|it| cluster.contains(it));
             audit_all(runner, &survivors)?;
-            runner.pass_until(until, &mut |runner| is_level(runner, cluster))?;
+            runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
         }
     }
     note_quiet_period(runner);
@@ -163,7 +167,7 @@ fn await_agreement(
         let mut members = cluster.to_vec();
         members.retain(|member| !runner.cluster[*member].is_stray());
         // Another cluster may still be electing its leader, so this is decided anew each time.
-        leave_out_strangers(runner, &mut members);
+        exclude_foreign_hosts(runner, &mut members);
         runner.control().agreed_leader(&members).is_some()
     };
     while runner.pass_until(until, &mut |it| needed_joiner(it, cluster).is_some() || agrees(it))? {
@@ -171,7 +175,7 @@ fn await_agreement(
         if runner.world.now() >= until {
             break;
         }
-        runner.pass(JOIN_AGAIN)?;
+        runner.pass(JOIN_RETRY)?;
         runner.control().restart_after_fault(joiner)?;
     }
     Ok(false)
@@ -196,7 +200,7 @@ fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<Str
     let blocks =
         |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
     let blocked = runner.cluster.faults.links(blocks).filter_map(|link| match link {
-        (End::Clients, End::Member(it)) | (End::Member(it), End::Clients) => Some(it),
+        (End::Clients, End::Member(member)) | (End::Member(member), End::Clients) => Some(member),
         _ => None,
     });
     let voter =
@@ -207,12 +211,12 @@ fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<Str
 /// Records a failed recovery with the members that could have recovered, if there are any.
 fn not_recovered(
     runner: &mut Runner<'_>,
-    missing: &str,
+    failure: &str,
     within: Duration,
     survivors: Result<Vec<MemberIndex>, String>,
 ) -> Stop {
     let what = format!(
-        "no recovery within {}: {missing}: {}",
+        "no recovery within {}: {failure}: {}",
         show_duration(within),
         runner.control().state()
     );
@@ -244,7 +248,7 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
         return Ok(());
     };
     let due = healed.after(recovery_bound(runner));
-    let until = due.after(BEYOND);
+    let until = due.after(PAST_DEADLINE);
     let left = until.since(runner.world.now());
     // Real servers are costly even when idle, and without clients there is little to verify.
     let is_idle =
@@ -254,14 +258,14 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
         return await_service(runner, &runner.history.survivors.clone(), linger, due).map(drop);
     }
     // Even with a distant deadline, running the clients longer shows nothing new.
-    runner.pass(left.min(LOOKS_ON))?;
-    if left > LOOKS_ON {
+    runner.pass(left.min(OBSERVATION_MAX))?;
+    if left > OBSERVATION_MAX {
         runner.begin_settling();
-        runner.pass(left - LOOKS_ON)?;
+        runner.pass(left - OBSERVATION_MAX)?;
     }
     if !left.is_zero() {
         for cluster in clusters {
-            probe(runner, cluster, until.after(BEYOND))?;
+            probe(runner, cluster, until.after(PAST_DEADLINE))?;
         }
     }
     Ok(())
@@ -278,7 +282,7 @@ fn resolve_configuration(runner: &mut Runner<'_>, until: Time) -> Result<(), Sto
                 runner.control().restart_after_fault(member)?;
             }
         } else {
-            runner.pass(Duration::from_millis(50))?;
+            runner.pass(RETRY)?;
         }
     }
     Ok(())
@@ -296,11 +300,11 @@ pub fn survivors_of(
     let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
     let facts = runner.history.facts();
     let now = runner.world.now();
-    let fine = |member: &MemberIndex| {
+    let healthy = |member: &MemberIndex| {
         !is_impaired(facts, *member, now) && runner.cluster[*member].disk.is_intact()
     };
-    let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
-    let talking = largest_connected(&fine, |one, other| !is_cut(facts, one, other, now));
+    let healthy: Vec<MemberIndex> = voters.iter().copied().filter(healthy).collect();
+    let connected = largest_connected(&healthy, |one, other| !is_cut(facts, one, other, now));
     // A restored cluster also counts on founders that never entered it, or went to another.
     let generation =
         cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
@@ -309,21 +313,21 @@ pub fn survivors_of(
         let founders = restored.entered.iter().take(restored.founders as usize);
         restored.founders as usize - founders.filter(|founder| cluster.contains(&founder.0)).count()
     });
-    if talking.len() > (voters.len() + absent) / 2 {
-        return Ok(talking);
+    if connected.len() > (voters.len() + absent) / 2 {
+        return Ok(connected);
     }
     Err(format!(
         "voters: {}; running with intact disks: {}; of these, connected: {}",
         voters.len() + absent,
-        fine.len(),
-        talking.len()
+        healthy.len(),
+        connected.len()
     ))
 }
 
 /// How long a probe waits for its answer. It is then sent again, since a member that loses
 /// power never answers.
 pub fn probe_timeout(runner: &Runner<'_>) -> Duration {
-    runner.time_limit((BEYOND + runner.election() * 3).max(recovery_bound(runner) / 2))
+    runner.time_limit((PAST_DEADLINE + runner.election() * 3).max(recovery_bound(runner) / 2))
 }
 
 /// Sends a probe once, and waits for it no longer than `until`.
@@ -351,27 +355,25 @@ fn probe(
             if runner.world.now() >= until {
                 return Ok(Some("the leader was lost again".to_owned()));
             }
-            runner.pass(Duration::from_millis(50))?;
+            runner.pass(RETRY)?;
             continue;
         };
         let value = Blob::text(&format!("at {}", runner.world.now().0));
-        let put = Put { key: Blob::text(PROBE), value, ..Put::default() };
+        let put = Put::new(Blob::text(PROBE), value);
         let ended = attempt(runner, leader, Call::Put(put), until)?;
         denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
         if denials == DENIALS_MAX {
             let why = format!("`converge` writes the key `{PROBE}`, but lacks permission");
             return Err(Stop::CutShort(format!("{why}: first `login` as a user who has it")));
         }
-        match &ended.outcome {
-            Outcome::Ok(_) => break,
-            // `NOSPACE` counts as recovered. The checkers decide whether it is justified.
-            outcome if is_no_space_error(outcome) => break,
-            Outcome::Fail(_) | Outcome::Unknown(_) => {}
+        // `NOSPACE` counts as recovered. The checkers decide whether the alarm is justified.
+        if ended.outcome.is_ok() || is_no_space_error(&ended.outcome) {
+            break;
         }
         if runner.world.now() >= until {
             return Ok(Some("no write succeeds".to_owned()));
         }
-        runner.pass(Duration::from_millis(50))?;
+        runner.pass(RETRY)?;
     }
     for &index in cluster {
         let member = &runner.cluster[index];
@@ -380,7 +382,7 @@ fn probe(
         }
         while runner.cluster[index].is_voter() {
             let ended = attempt(runner, index, probe_read(), until)?;
-            if matches!(ended.outcome, Outcome::Ok(_)) {
+            if ended.outcome.is_ok() {
                 break;
             }
             if runner.world.now() >= until {
@@ -389,10 +391,10 @@ fn probe(
             }
             // The peer that it has asked may not have applied its addition yet.
             if has_yet_to_join(&runner.cluster[index]) {
-                runner.pass(JOIN_AGAIN)?;
+                runner.pass(JOIN_RETRY)?;
                 runner.control().restart_after_fault(index)?;
             }
-            runner.pass(Duration::from_millis(50))?;
+            runner.pass(RETRY)?;
         }
     }
     Ok(None)
@@ -400,12 +402,9 @@ fn probe(
 
 /// Asks every running member of a cluster for the hash of its keys at the revision that all
 /// have reached, for the checkers to compare.
-fn hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
-    let runs = |index: &MemberIndex| {
-        let member = &runner.cluster[*index];
-        runner.cluster.is_healthy(*index) && member.is_in_configuration()
-    };
-    let running: Vec<MemberIndex> = cluster.iter().copied().filter(runs).collect();
+fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
+    let mut running = running_members(runner, cluster);
+    running.retain(|member| runner.cluster.is_healthy(*member));
     let Some(&first) = running.first() else { return Ok(()) };
     let revision = runner.world.status(first).revision;
     for index in running {
@@ -415,9 +414,9 @@ fn hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> 
 }
 
 /// Whether all running members of a cluster have applied the same entries.
-pub fn is_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
+pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
     let mut applied = None;
-    for index in applying(runner, cluster) {
+    for index in running_members(runner, cluster) {
         let status = runner.world.status(index);
         let here = (status.applied, status.revision);
         if status.is_stale || *applied.get_or_insert(here) != here {
@@ -433,16 +432,16 @@ const NO_LOGIN: [&str; 4] =
 
 /// The same, by the members' own answers. Real servers are watched from outside, where an entry
 /// goes unseen if it is committed late and changes no file, as that of a new leader does.
-fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
+fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
     if !runner.world.capabilities().has(Capability::RealProcesses) {
         return Ok(false);
     }
     let until = runner.world.now().after(probe_timeout(runner));
     while runner.world.now() < until {
-        if let Some(is_level) = compare_statuses(runner, cluster)? {
-            return Ok(is_level);
+        if let Some(are_equal) = compare_statuses(runner, cluster)? {
+            return Ok(are_equal);
         }
-        runner.pass(Duration::from_millis(50))?;
+        runner.pass(RETRY)?;
         runner.pass_until(until, &mut |runner| !runner.traffic.is_logging_in())?;
     }
     Ok(false)
@@ -454,16 +453,15 @@ fn compare_statuses(
     runner: &mut Runner<'_>,
     cluster: &[MemberIndex],
 ) -> Result<Option<bool>, Stop> {
-    let mut told = BTreeSet::new();
-    for index in applying(runner, cluster) {
+    let mut positions = BTreeSet::new();
+    for index in running_members(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
         // etcd 3.6 tells only root, and nobody can log in at a learner.
-        let is_refusal = |error: &str| NO_LOGIN.iter().any(|it| error.contains(it));
-        let is_refused = matches!(&ended.outcome, Outcome::Fail(error) if is_refusal(error));
+        let is_refused = NO_LOGIN.iter().any(|error| ended.outcome.failed_with(error));
         if is_refused && !runner.cluster[index].is_voter() {
             continue;
         }
-        if matches!(&ended.outcome, Outcome::Fail(error) if error.contains(LOGGED_OUT)) {
+        if ended.outcome.failed_with(LOGGED_OUT) {
             return Ok(None);
         }
         let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
@@ -473,17 +471,17 @@ fn compare_statuses(
         };
         // etcd's answer does not count a snapshot that it has just installed.
         let applied = raft_applied_index.max(runner.world.status(index).applied);
-        told.insert((applied, header.revision));
+        positions.insert((applied, header.revision));
     }
-    Ok(Some(told.len() <= 1))
+    Ok(Some(positions.len() <= 1))
 }
 
 /// The members of a cluster that must apply its entries.
-fn applying(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
-    let must = |member: &MemberIndex| {
-        runner.cluster.is_awake(*member) && runner.cluster[*member].is_in_configuration()
+fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
+    let runs = |&member: &MemberIndex| {
+        runner.cluster.is_awake(member) && runner.cluster[member].is_in_configuration()
     };
-    cluster.iter().copied().filter(must).collect()
+    cluster.iter().copied().filter(runs).collect()
 }
 
 /// Whether a member does not run, is stopping, or has a fault that slows it down.

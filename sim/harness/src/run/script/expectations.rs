@@ -8,7 +8,7 @@ use detsim_record::{Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember,
 
 use super::performance::expect_performance;
 use super::resumption::expect_resumption;
-use crate::cluster::launch::expand;
+
 use crate::cluster::member::Member;
 use crate::run::runner::Runner;
 use crate::run::script::availability::unexplained_failure;
@@ -39,7 +39,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Running { targets, lasts } => {
             let members = name_targets(runner, targets)?;
             let holds = |runner: &mut Runner<'_>, it: MemberIndex| runner.cluster[it].is_up();
-            lasting(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
+            require_for(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Resumes { targets, activity, prefix, except } => {
@@ -49,33 +49,33 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Objects(objects) => super::objects::expect_objects(runner, objects)?,
         Expect::Ready { targets, within } => {
             let members = name_targets(runner, targets)?;
-            becoming(runner, within.unwrap_or(WITHIN), "ready", &what, |runner| {
+            await_condition(runner, *within, "ready", &what, |runner| {
                 members.iter().all(|member| runner.world.status(*member).ready)
             })?;
         }
         Expect::Log { targets, text, within } => {
             let members = name_targets(runner, targets)?;
-            let text = expand(runner.world, &runner.cluster.members, text);
+            let text = runner.expand(text);
             let holds = |runner: &mut Runner<'_>, it| runner.world.log_contains(it, &text);
-            becoming(runner, within.unwrap_or(WITHIN), "log", &what, for_all(&members, holds))
+            await_condition(runner, *within, "log", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::NoLog { targets, text, lasts } => {
             let members = name_targets(runner, targets)?;
-            let text = expand(runner.world, &runner.cluster.members, text);
+            let text = runner.expand(text);
             let holds = |runner: &mut Runner<'_>, it| !runner.world.log_contains(it, &text);
-            lasting(runner, lasts.unwrap_or(LASTS), "no-log", &what, for_all(&members, holds))
+            require_for(runner, lasts.unwrap_or(LASTS), "no-log", &what, for_all(&members, holds))
                 .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Leader { among, within } => {
             let members = name_targets(runner, among)?;
-            becoming(runner, within.unwrap_or(WITHIN), "leader", &what, |runner| {
+            await_condition(runner, *within, "leader", &what, |runner| {
                 runner.control().agreed_leader(&members).is_some()
             })?;
         }
         Expect::NoLeader { among, within } => {
             let members = name_targets(runner, among)?;
-            becoming(runner, within.unwrap_or(WITHIN), "no-leader", &what, |runner| {
+            await_condition(runner, *within, "no-leader", &what, |runner| {
                 members.iter().all(|member| runner.world.status(*member).leader.is_none())
             })?;
         }
@@ -89,8 +89,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         }
         Expect::SameCluster { targets, within } => {
             let members = name_targets(runner, targets)?;
-            let within = within.unwrap_or(WITHIN);
-            expect_clusters(runner, &members, within, true, &what)?;
+            expect_clusters(runner, &members, within.unwrap_or(WITHIN), true, &what)?;
         }
         Expect::DifferentCluster { targets } => {
             let members = name_targets(runner, targets)?;
@@ -99,11 +98,14 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Members { names, via, within } => {
             let member = runner.one(via.as_ref().unwrap_or(&Target::Leader))?;
             *via = Some(runner.cluster.name_of(member));
-            let within = within.unwrap_or(WITHIN);
-            expect_members(runner, names, member, within, &what)?;
+            expect_members(runner, names, member, within.unwrap_or(WITHIN), &what)?;
         }
         Expect::TermBelow(term) => expect_term_below(runner, *term)?,
-        Expect::ReadsSucceed => expect_reads_succeed(runner)?,
+        Expect::ReadsSucceed => {
+            if let Some(what) = unexplained_failure(&runner.history) {
+                return Err(runner.unmet("reads", what));
+            }
+        }
         Expect::Performance(expectation) => expect_performance(runner, expectation)?,
         // The judge decides these.
         Expect::Finding(_) | Expect::Checked(_) => {}
@@ -185,14 +187,15 @@ fn note_apps(
 }
 
 /// Waits until the condition holds.
-fn becoming(
+fn await_condition(
     runner: &mut Runner<'_>,
-    within: Duration,
+    within: Option<Duration>,
     kind: &str,
     what: &str,
     mut holds: impl FnMut(&mut Runner<'_>) -> bool,
 ) -> Result<(), Stop> {
-    let until = runner.world.now().after(runner.time_limit(within));
+    let within = within.unwrap_or(WITHIN);
+    let until = runner.deadline(within);
     if runner.pass_until(until, &mut holds)? {
         return Ok(());
     }
@@ -203,7 +206,7 @@ fn becoming(
 }
 
 /// Checks that the condition keeps holding for `time`.
-fn lasting(
+fn require_for(
     runner: &mut Runner<'_>,
     time: Duration,
     kind: &str,
@@ -226,7 +229,7 @@ fn expect_exit(
     within: Duration,
 ) -> Result<(), Stop> {
     let name = runner.cluster[member].name.clone();
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     runner.pass_until(until, &mut |runner| {
         runner.cluster[member].exit().is_some() || runner.cluster.is_abandoned(member)
     })?;
@@ -241,8 +244,9 @@ fn expect_exit(
         return Err(runner.unmet("exits", what));
     };
     let exit = runner.history.exits[index].clone();
-    if code.is_some_and(|code| code != exit.code) {
-        let expected = code.unwrap_or_default();
+    if let Some(expected) = code
+        && expected != exit.code
+    {
         let what = format!(
             "{name} exits with code {} instead of {expected}: \"{}\"",
             exit.code, exit.reason
@@ -250,7 +254,7 @@ fn expect_exit(
         return Err(runner.unmet("exit-code", what));
     }
     if let Some(text) = log {
-        let text = expand(runner.world, &runner.cluster.members, text);
+        let text = runner.expand(text);
         if !exit.reason.contains(&text) && !runner.world.log_contains(member, &text) {
             let what =
                 format!("{name} exits without \"{text}\" in its log, with \"{}\"", exit.reason);
@@ -263,14 +267,8 @@ fn expect_exit(
 
 /// Reads all of a member's keys with a serializable range.
 fn data(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Option<Contents>, Stop> {
-    let everything = Range {
-        key: Blob::text("\0"),
-        range_end: Blob::text("\0"),
-        serializable: true,
-        ..Range::default()
-    };
-    let timeout = runner.traffic.timeout();
-    let ended = runner.ask(member, Call::Range(everything), timeout)?;
+    let everything = Range { serializable: true, ..Range::with_prefix(&Blob::default()) };
+    let ended = runner.ask(member, Call::Range(everything), runner.traffic.timeout())?;
     Ok(match ended.outcome {
         Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
             Some((header.revision, range.kvs))
@@ -283,11 +281,7 @@ fn all_data(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
 ) -> Result<Vec<Option<Contents>>, Stop> {
-    let mut all = Vec::new();
-    for member in members {
-        all.push(data(runner, *member)?);
-    }
-    Ok(all)
+    members.iter().map(|member| data(runner, *member)).collect()
 }
 
 fn expect_same_data(
@@ -296,7 +290,7 @@ fn expect_same_data(
     within: Duration,
     what: &str,
 ) -> Result<(), Stop> {
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     loop {
         let all = all_data(runner, members)?;
         if all.iter().all(|data| data.is_some() && *data == all[0]) {
@@ -345,13 +339,11 @@ fn expect_clusters(
     are_same: bool,
     what: &str,
 ) -> Result<(), Stop> {
-    let until = runner.world.now().after(runner.time_limit(within));
+    let until = runner.deadline(within);
     loop {
         let mut ids = Vec::new();
         for member in members {
-            let timeout = runner.traffic.timeout();
-            let ended = runner.ask(*member, Call::Status, timeout)?;
-            ids.push(match ended.outcome {
+            ids.push(match runner.ask(*member, Call::Status, runner.traffic.timeout())?.outcome {
                 Outcome::Ok(reply) => Some(reply.header.cluster_id),
                 _ => None,
             });
@@ -381,11 +373,9 @@ fn expect_members(
     within: Duration,
     what: &str,
 ) -> Result<(), Stop> {
-    let mut expected = Vec::new();
-    for name in names {
-        expected.push(runner.cluster.index_of(name)?);
-    }
-    let until = runner.world.now().after(runner.time_limit(within));
+    let expected: Vec<_> =
+        names.iter().map(|name| runner.cluster.index_of(name)).collect::<Result<_, _>>()?;
+    let until = runner.deadline(within);
     loop {
         let timeout = runner.traffic.timeout();
         let ended = runner.ask(via, Call::MemberList { linearizable: true }, timeout)?;
@@ -407,10 +397,6 @@ fn expect_members(
         }
         runner.pass(RETRY)?;
     }
-}
-
-fn expect_reads_succeed(runner: &mut Runner<'_>) -> Result<(), Stop> {
-    unexplained_failure(&runner.history).map_or(Ok(()), |what| Err(runner.unmet("reads", what)))
 }
 
 fn expect_term_below(runner: &mut Runner<'_>, term: u64) -> Result<(), Stop> {

@@ -44,7 +44,7 @@ pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
     let keys = runner.history.registry_reads().last().expect("they were read").to_vec();
     for garbage in Object::garbage(&keys) {
         if Object::read(garbage).is_some_and(|it| it.metadata("finalizers").is_null()) {
-            let delete = DeleteRange { key: garbage.key.clone(), ..DeleteRange::default() };
+            let delete = DeleteRange::key(garbage.key.clone());
             let via = runner.control().any_ready(None);
             runner.ask(via, Call::DeleteRange(delete), runner.traffic.timeout())?;
         }
@@ -106,9 +106,12 @@ fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
     let mut add = |flaw, object: &str, what: String| {
         found.push(Difference { flaw, object: object.to_owned(), what });
     };
-    let covers = |pattern: &str, object: &Object| match pattern.ends_with('*') {
-        true => object.name().starts_with(pattern.trim_end_matches('*')),
-        false => object.name() == pattern,
+    let covers = |pattern: &str, object: &Object| {
+        if pattern.ends_with('*') {
+            object.name().starts_with(pattern.trim_end_matches('*'))
+        } else {
+            object.name() == pattern
+        }
     };
     let mut entries =
         Vec::from_iter(expected.iter().map(|it| it.split_once(" #").unwrap_or((it, ""))));

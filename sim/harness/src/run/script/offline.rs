@@ -11,7 +11,7 @@ use detsim_world::{Exit, IMPORTED_INDEX};
 
 use super::restores::{OPERATOR_DELAY, restore, tool_ends};
 use crate::cluster::active_faults::ActiveFault;
-use crate::cluster::launch::launch;
+
 use crate::run::actions::await_stopped;
 use crate::run::answers::compare;
 use crate::run::runner::{Runner, ToolExit};
@@ -144,7 +144,7 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
 }
 
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
-    let launch = launch(runner.world, &runner.cluster.members, member, &[], false);
+    let launch = runner.default_launch(member);
     let dir = launch.flag("data-dir").expect("each member has one");
     for _ in 0..2 {
         runner.tool = Some((member, None));

@@ -87,8 +87,14 @@ fn latency(
 }
 
 /// Measures what a limit is about; `None` if there was no such request.
-fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> Option<Measured> {
-    let samples = samples(history, now);
+fn measure(
+    limit: Limit,
+    history: &History,
+    unsent: &[(Time, OpId)],
+    period: &Range<Time>,
+    now: Time,
+) -> Option<Measured> {
+    let samples = samples(history, unsent, now);
     let requests =
         |class| Some(requests(history, &samples, class, period)).filter(|it| it.ended > 0);
     // Only the writers are offered a rate, not the watchers.
@@ -171,10 +177,8 @@ pub fn expect_performance(
     period.start =
         expectation.last.map_or(period.start, |last| period.end.before(last).max(period.start));
     // The requests that clients owe now may still be sent, and are recorded only when they stop.
-    let recorded = runner.history.load.unsent.len();
-    runner.history.load.unsent.extend(runner.traffic.unsent(now));
-    let measured = measure(expectation.limit, &runner.history, &period, now);
-    runner.history.load.unsent.truncate(recorded);
+    let unsent = Vec::from_iter(runner.traffic.unsent(now));
+    let measured = measure(expectation.limit, &runner.history, &unsent, &period, now);
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no such request was answered in the measured time: that needs a `workload`, a \
                    `run`, and a cluster that serves";

@@ -15,7 +15,7 @@ use detsim_spec::deadlines;
 use detsim_spec::outcomes::is_no_space_error;
 
 use super::apps::stop_apps;
-use super::converge::{is_denial, is_level, probe_read, probe_timeout, survivors_of};
+use super::converge::{is_caught_up, is_denial, probe_read, probe_timeout, survivors_of};
 use crate::cluster::hardware;
 use crate::run::runner::Runner;
 use crate::run::script::pending;
@@ -96,7 +96,7 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
         if !await_service(runner, quorum, runner.election() * 2, due)? {
             return Ok(());
         }
-        runner.pass_until(due, &mut |runner| is_level(runner, quorum))?;
+        runner.pass_until(due, &mut |runner| is_caught_up(runner, quorum))?;
     }
     read_after_loss(runner, policy)?;
     if required_quorums(runner).is_ok_and(|now| now == quorums) {
@@ -149,13 +149,13 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
 /// Says why a usual disk is too slow for the bounds of recovery, if it is.
 fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
     hardware::of_disk(disk).fits(runner.election())?;
-    match disk
+    if disk
         .bandwidth
         .is_some_and(|it| deadlines::transfer(&runner.history, it) > recovery_bound(runner))
     {
-        true => Err("even without faults, a disk cannot write the data within `option recovery=`"),
-        false => Ok(()),
+        return Err("even without faults, a disk cannot write the data within `option recovery=`");
     }
+    Ok(())
 }
 
 /// Whether a member's flags may keep it out of its cluster, as a script can intend.

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
-use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Outcome};
+use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId};
 use detsim_world::{Exit, Restore};
 
 use super::offline::{idle_hosts, unmet};
 use crate::cluster::active_faults::ActiveFault;
-use crate::cluster::launch::{expand, launch, listed, set_flag};
+use crate::cluster::launch::{listed, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 
@@ -25,7 +25,7 @@ pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
 
 /// The member flags that are also passed to a restore.
-const OF_A_START: [&str; 6] = [
+const SHARED_FLAGS: [&str; 6] = [
     "name",
     "data-dir",
     "wal-dir",
@@ -103,11 +103,11 @@ pub fn copy(
 
 /// The last successful operation that saved a snapshot under this name.
 fn saved(runner: &Runner<'_>, name: &str) -> Result<OpId, Stop> {
-    let predicate = |call: &Call| matches!(call, Call::Snapshot { into } if into == name);
-    let is_saved = |outcome: &Option<Outcome>| matches!(outcome, Some(Outcome::Ok(_)));
-    let operations = runner.history.operations.iter();
-    let saved = operations.filter(|it| predicate(&it.call) && is_saved(&it.outcome));
-    let saved = saved.max_by_key(|it| it.completed);
+    let saves = runner.history.operations.iter().filter(|operation| {
+        matches!(&operation.call, Call::Snapshot { into } if into == name)
+            && operation.reply().is_some()
+    });
+    let saved = saves.max_by_key(|it| it.completed);
     let none = || Stop::Harness(format!("no snapshot {name} was saved"));
     saved.map(|operation| operation.id).ok_or_else(none)
 }
@@ -119,10 +119,10 @@ fn arguments(
     all: &[MemberIndex],
     restore: &ast::Restore,
 ) -> Restore {
-    let start = launch(runner.world, &runner.cluster.members, member, &[], false);
-    let of_a_start = |name: &str| OF_A_START.contains(&name) || name == "compat-version";
+    let start = runner.default_launch(member);
+    let is_shared = |name: &str| SHARED_FLAGS.contains(&name) || name == "compat-version";
     let mut flags: Vec<(String, String)> =
-        start.settings().iter().filter(|(name, _)| of_a_start(name)).cloned().collect();
+        start.settings().iter().filter(|(name, _)| is_shared(name)).cloned().collect();
     let listed = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
     let listed = listed.collect::<Vec<String>>().join(",");
 
@@ -131,7 +131,7 @@ fn arguments(
         let name = if name == "token" { "initial-cluster-token" } else { name };
         let value = match value {
             Value::Switch => String::new(),
-            Value::Text(text) => expand(runner.world, &runner.cluster.members, text),
+            Value::Text(text) => runner.expand(text),
             value => value.to_string(),
         };
         if name != "from" {
@@ -148,8 +148,7 @@ fn restore_host(
     member: MemberIndex,
     arguments: &Restore,
 ) -> Result<Result<(), Exit>, Stop> {
-    let first = restore_once(runner, member, arguments)?;
-    let pause = match first {
+    let pause = match restore_once(runner, member, arguments)? {
         ToolExit::Done(result) => return Ok(result),
         ToolExit::Killed(pause) => pause,
     };
@@ -191,8 +190,7 @@ fn restore_once(
 /// Waits for the running tool to terminate.
 pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
     let until = runner.world.now().after(WITHIN);
-    let has_ended = |runner: &mut Runner<'_>| matches!(runner.tool, Some((_, Some(_))));
-    runner.pass_until(until, &mut { has_ended })?;
+    runner.pass_until(until, &mut |runner| matches!(runner.tool, Some((_, Some(_)))))?;
     match runner.tool.take() {
         Some((_, Some(ending))) => Ok(ending),
         _ => Err(Stop::Harness("an offline tool did not finish in time".to_owned())),

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use crate::run::activity::{LastAttempt, shown};
-use detsim_language::ast::Extent;
 use detsim_language::flags::OWN_NAME;
 use detsim_language::value::show_duration;
-use detsim_record::{Activity, Blob, Call, Deviation, MemberIndex, Observed, Outcome, Range, Time};
+use detsim_record::{Activity, Blob, Call, Deviation, MemberIndex, Observed, Range, Time};
 
-use crate::run::calls::range_end;
+use crate::run::activity::{LastAttempt, shown};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
@@ -140,9 +138,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
 
 /// Puts the keys with a prefix, and their leases, into the history. Returns whether it could.
 pub(super) fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
-    let key = Blob::text(if prefix.is_empty() { "\0" } else { prefix });
-    let range = Range { key, range_end: range_end(prefix, &Extent::Prefix), ..Range::default() };
+    let range = Range::with_prefix(&Blob::text(prefix));
     let via = runner.control().any_ready(None);
-    let timeout = runner.traffic.timeout();
-    Ok(matches!(runner.ask(via, Call::Range(range), timeout)?.outcome, Outcome::Ok(_)))
+    Ok(runner.ask(via, Call::Range(range), runner.traffic.timeout())?.outcome.is_ok())
 }

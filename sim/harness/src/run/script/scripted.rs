@@ -103,7 +103,7 @@ fn disarm(
     let mut last = listed;
     for entry in active {
         last = runner.ask(via, Call::AlarmDisarm(entry), timeout)?;
-        if !matches!(last.outcome, Outcome::Ok(_)) {
+        if !last.outcome.is_ok() {
             break;
         }
     }

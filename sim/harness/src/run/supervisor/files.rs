@@ -52,11 +52,10 @@ pub fn adopt(runner: &mut Runner<'_>, member: MemberIndex, paths: &str) -> Resul
     let environment = paths.collect();
     runner.supervisors.service(member).loaded =
         Loaded { launcher, environment, ..Loaded::default() };
-    match reload(runner, member)? {
-        true => apply(runner, member),
-        false => {
-            Err(Stop::Impossible("no `disk-file` has written that unit or manifest".to_owned()))
-        }
+    if reload(runner, member)? {
+        apply(runner, member)
+    } else {
+        Err(Stop::Impossible("no `disk-file` has written that unit or manifest".to_owned()))
     }
 }
 

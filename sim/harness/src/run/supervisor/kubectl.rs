@@ -22,9 +22,10 @@ pub fn answer(
             (0, if has(&["-q", "--quiet"]) { "etcd" } else { "etcd Running" })
         }
         "kubectl" if has(&["get", "cluster-info", "wait"]) => {
-            match runner.world.status(member).ready {
-                true => (0, "etcd 1/1 Ready Running"),
-                false => (1, "The connection to the server was refused"),
+            if runner.world.status(member).ready {
+                (0, "etcd 1/1 Ready Running")
+            } else {
+                (1, "The connection to the server was refused")
             }
         }
         _ => (1, "This command is not available in the sandbox."),

@@ -86,9 +86,7 @@ impl Probe {
                 progress.has_succeeded = true;
             } else {
                 let call = Call::Http { path: self.path.clone() };
-                let (traffic, mut context) = runner.traffic();
-                progress.pending =
-                    Some(traffic.invoke_detached(member, call, Some(self.timeout), &mut context));
+                progress.pending = Some(runner.invoke_detached(member, call, Some(self.timeout)));
             }
         }
         None

@@ -52,7 +52,7 @@ impl Failover {
     /// Takes the outcome of an attempt to reach a member that was down.
     pub fn reconnected(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
         self.down.remove(&member);
-        if !matches!(outcome, Outcome::Ok(_)) {
+        if !outcome.is_ok() {
             self.down.insert(member, now.after(RECONNECT));
         }
     }

@@ -121,19 +121,18 @@ struct Slot {
 
 impl Slot {
     fn new(stream: Stream, client: ClientId, timeout: Duration) -> Slot {
-        let (timer, watch, login, schedule, request, retry) = Default::default();
         Slot {
             stream,
             client,
-            timer,
-            is_busy: false,
-            watch,
             timeout,
-            login,
-            schedule,
+            timer: None,
+            is_busy: false,
+            watch: None,
+            login: None,
+            schedule: Schedule::default(),
             turns: Turns::default(),
-            request,
-            retry,
+            request: Default::default(),
+            retry: None,
         }
     }
 }
@@ -201,7 +200,7 @@ impl Traffic {
         let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
         let timeout = self.timeout_of(&*workload);
         let slots = (0..workload.slots()).map(|slot| {
-            let patient = self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0);
+            let patient = self.patient_timeout.filter(|_| patience.one_in(PATIENT_ONE_IN));
             let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
             Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(timeout))
         });
@@ -387,7 +386,7 @@ impl Traffic {
             Owner::Slot { workload, slot } => {
                 let open_loop = self.workloads[workload].open_loop.as_mut();
                 open_loop.into_iter().for_each(|it| it.idle.push_back(slot));
-                self.workloads[workload].is_answered |= matches!(outcome, Outcome::Ok(_));
+                self.workloads[workload].is_answered |= outcome.is_ok();
                 let ended = &mut self.workloads[workload].slots[slot];
                 (ended.is_busy, ended.watch) = (false, None);
                 ended.schedule.answered(record.completed);
@@ -443,9 +442,12 @@ impl Traffic {
                 && is_newest
             {
                 context.world.log_in(token, LoginScope::All);
-                let user = user.clone();
-                let password = password.clone();
-                self.login = Some(Login { user, password, is_asking: false, by: ended.id });
+                self.login = Some(Login {
+                    user: user.clone(),
+                    password: password.clone(),
+                    is_asking: false,
+                    by: ended.id,
+                });
             } else if let Some(login) = &mut self.login {
                 login.is_asking = false;
             }
@@ -460,18 +462,13 @@ impl Traffic {
                     Call::Authenticate { .. }
                 )
         };
-        if matches!(outcome, Outcome::Fail(text) if text.contains(LOGGED_OUT))
+        if outcome.failed_with(LOGGED_OUT)
             && !self.client_table.pending.iter().any(is_scripted_login)
         {
             login.is_asking = true;
-            let user = login.user.clone();
-            let password = login.password.clone();
-            self.invoke_detached(
-                ended.member,
-                Call::Authenticate { user, password },
-                None,
-                context,
-            );
+            let call =
+                Call::Authenticate { user: login.user.clone(), password: login.password.clone() };
+            self.invoke_detached(ended.member, call, None, context);
         }
     }
 
@@ -734,9 +731,10 @@ impl Session<'_, '_> {
         if due < now && self.pacing != Pacing::Pauses {
             self.context.history.load.late.insert(op, due);
         }
-        match is_watch {
-            true => self.slots[slot].watch = Some(op),
-            false => self.slots[slot].schedule.sent(op, now),
+        if is_watch {
+            self.slots[slot].watch = Some(op)
+        } else {
+            self.slots[slot].schedule.sent(op, now)
         }
     }
 }
@@ -790,11 +788,8 @@ impl Clients for Session<'_, '_> {
     }
 
     fn wake(&mut self, slot: usize, at: Time) {
-        if self.is_settling {
-            return;
-        }
-        // A slot that is between two attempts needs its timer for the next.
-        if self.slots[slot].retry.is_some() {
+        // A slot that is between two attempts needs its timer for the next attempt.
+        if self.is_settling || self.slots[slot].retry.is_some() {
             return;
         }
         if let Some(old) = self.slots[slot].timer.replace(at) {

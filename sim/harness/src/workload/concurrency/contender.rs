@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{
-    Blob, Body, Call, ConcurrencyCall, KeyValue, Operation, Outcome, Put, TxnOpReply, TxnReply,
-    WatchMessage,
+    Blob, Body, Call, ConcurrencyCall, KeyValue, Operation, Outcome, Put, Range, TxnOpReply,
+    TxnReply, WatchMessage,
 };
 
 use super::recipe::{self, Recipe, Token};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
-use crate::workload::{Clients, targets, wake_within};
+use crate::workload::{Clients, choose_member, wake_within};
 
 /// Retries of an operation before the contender abandons its session.
 const REPEATS_MAX: u32 = 5;
@@ -31,7 +31,7 @@ const NOT_LEADER: &str = "election: not leader";
 
 /// Settings shared by all contenders.
 #[derive(Clone, Debug)]
-pub(super) struct ContenderConfig {
+pub struct ContenderConfig {
     pub recipe: Recipe,
     pub prefix: String,
     /// Added to slots in values and lease IDs. The checkers tell writes apart by their values, so
@@ -57,9 +57,10 @@ impl ContenderConfig {
 }
 
 /// A contender's current or next step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ContenderStep {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
     /// Opens a session.
+    #[default]
     Grant,
     /// Creates its key.
     Enter,
@@ -78,48 +79,37 @@ enum ContenderStep {
 }
 
 /// A contender. Its session is shared with its renewer.
-pub(super) struct Contender {
+#[derive(Default)]
+pub struct Contender {
     generator: ValueGenerator,
-    stage: ContenderStep,
+    step: Step,
     /// The name of the lock or election.
     name: String,
     /// The value of the contender's key.
     value: Blob,
     token: Option<Token>,
     /// The predecessor's key.
-    before: Option<Blob>,
+    predecessor: Option<Blob>,
     lease: Option<Held>,
     is_careless: bool,
     calls_service: bool,
     /// The renewer found that the lease is gone.
     is_lost: bool,
     has_watch: bool,
-    has_patience: bool,
+    /// Its wait for the predecessor has timed out, so it will leave the queue.
+    has_given_up: bool,
     repeats: u32,
 }
 
 impl Contender {
     /// A contender without a session.
     pub fn new(config: &ContenderConfig, slot: usize) -> Contender {
-        Contender {
-            generator: ValueGenerator::new(&config.prefix, config.first_author + slot),
-            stage: ContenderStep::Grant,
-            name: String::new(),
-            value: Blob::default(),
-            token: None,
-            before: None,
-            lease: None,
-            is_careless: false,
-            calls_service: false,
-            is_lost: false,
-            has_watch: false,
-            has_patience: true,
-            repeats: 0,
-        }
+        let generator = ValueGenerator::new(&config.prefix, config.first_author + slot);
+        Contender { generator, ..Contender::default() }
     }
 
     /// The lease to renew, if any.
-    pub fn kept(&self) -> Option<Held> {
+    pub fn lease_to_renew(&self) -> Option<Held> {
         self.lease.filter(|_| !self.is_careless && !self.is_lost)
     }
 
@@ -131,12 +121,12 @@ impl Contender {
     /// Handles the slot's timer.
     pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
         if self.has_watch {
-            self.has_patience = false;
+            self.has_given_up = true;
             clients.close(slot);
             return;
         }
         let call = self.call(config, clients.stream(slot));
-        let member = targets(slot, clients);
+        let member = choose_member(slot, clients);
         if matches!(call, Call::Watch(_)) {
             self.has_watch = true;
             wake_within(slot, config.wait_timeout, clients);
@@ -170,12 +160,10 @@ impl Contender {
                 self.begin_again();
             }
         }
-        let is_watching = matches!(self.stage, ContenderStep::Wait { watches: true, .. });
+        let is_watching = matches!(self.step, Step::Wait { watches: true, .. });
         let (low, high) = match self.lease {
             _ if !is_settled => AFTER_FAILURE,
-            Some(held)
-                if self.is_careless && matches!(self.stage, ContenderStep::Hold { left: 1 }) =>
-            {
+            Some(held) if self.is_careless && matches!(self.step, Step::Hold { left: 1 }) => {
                 let ttl = Duration::from_secs(held.ttl_s as u64);
                 (ttl, ttl + TOO_LONG)
             }
@@ -186,9 +174,9 @@ impl Contender {
     }
 
     fn begin_again(&mut self) {
-        self.stage = ContenderStep::Grant;
+        self.step = Step::Grant;
         (self.token, self.lease, self.is_lost) = (None, None, false);
-        (self.repeats, self.has_patience) = (0, true);
+        (self.repeats, self.has_given_up) = (0, false);
     }
 
     /// The request of the current step, if the service has one for it.
@@ -196,18 +184,18 @@ impl Contender {
         let contender =
             detsim_record::Contender { name: Blob::text(&self.name), lease: self.lease?.id };
         let create_revision = self.token.as_ref().map_or(0, |token| token.create_revision);
-        Some(match (recipe, self.stage) {
-            (Recipe::Lock, ContenderStep::Enter) => ConcurrencyCall::Lock(contender),
-            (Recipe::Lock, ContenderStep::Leave) => ConcurrencyCall::Unlock(contender),
-            (Recipe::Election, ContenderStep::Enter) => {
+        Some(match (recipe, self.step) {
+            (Recipe::Lock, Step::Enter) => ConcurrencyCall::Lock(contender),
+            (Recipe::Lock, Step::Leave) => ConcurrencyCall::Unlock(contender),
+            (Recipe::Election, Step::Enter) => {
                 // A campaign that is repeated may find its key, with the value of the last attempt.
                 ConcurrencyCall::Campaign { contender, value: self.generator.value(0) }
             }
-            (Recipe::Election, ContenderStep::Hold { .. }) => {
+            (Recipe::Election, Step::Hold { .. }) => {
                 let value = self.generator.value(0);
                 ConcurrencyCall::Proclaim { contender, create_revision, value }
             }
-            (Recipe::Election, ContenderStep::Leave) => {
+            (Recipe::Election, Step::Leave) => {
                 ConcurrencyCall::Resign { contender, create_revision }
             }
             _ => return None,
@@ -221,22 +209,20 @@ impl Contender {
             return Call::Concurrency(Box::new(requested));
         }
         let lease = self.lease.map_or(0, |held| held.id);
-        match (self.stage, &self.token) {
-            (ContenderStep::Enter, _) => {
-                recipe::enter(config.recipe, &self.name, lease, self.value.clone())
-            }
-            (ContenderStep::Look, Some(token)) => recipe::predecessor(&self.name, token),
-            (ContenderStep::Wait { revision, watches }, Some(token)) => match &self.before {
+        match (self.step, &self.token) {
+            (Step::Enter, _) => recipe::enter(config.recipe, &self.name, lease, self.value.clone()),
+            (Step::Look, Some(token)) => recipe::predecessor(&self.name, token),
+            (Step::Wait { revision, watches }, Some(token)) => match &self.predecessor {
                 Some(key) if watches => recipe::await_change(key, revision),
                 _ => recipe::predecessor(&self.name, token),
             },
-            (ContenderStep::Confirm, Some(token)) => Call::Range(recipe::get(&token.key)),
-            (ContenderStep::Hold { .. }, Some(token)) => {
+            (Step::Confirm, Some(token)) => Call::Range(Range::get(token.key.clone())),
+            (Step::Hold { .. }, Some(token)) => {
                 let token = token.clone();
                 self.write(&token, lease, config.recipe, stream)
             }
-            (ContenderStep::Leave, Some(token)) => recipe::leave(config.recipe, token),
-            (ContenderStep::Revoke, _) => Call::LeaseRevoke { id: lease },
+            (Step::Leave, Some(token)) => recipe::leave(config.recipe, token),
+            (Step::Revoke, _) => Call::LeaseRevoke { id: lease },
             _ => self.grant(config, stream),
         }
     }
@@ -264,12 +250,9 @@ impl Contender {
                 recipe::fenced(token, put)
             }
             Recipe::Lock => match stream.below(10) {
-                0..6 => {
-                    let put = Put { key: shared("guarded"), value, ..Put::default() };
-                    recipe::fenced(token, put)
-                }
-                6..8 => Call::Put(Put { key: shared("open"), value, ..Put::default() }),
-                _ => Call::Range(recipe::get(&shared("guarded"))),
+                0..6 => recipe::fenced(token, Put::new(shared("guarded"), value)),
+                6..8 => Call::Put(Put::new(shared("open"), value)),
+                _ => Call::Range(Range::get(shared("guarded"))),
             },
         }
     }
@@ -290,53 +273,50 @@ impl Contender {
             Outcome::Ok(reply) => Some((&reply.body, reply.header.revision)),
             _ => None,
         };
-        match (self.stage, body) {
-            (ContenderStep::Grant, _) => {
+        match (self.step, body) {
+            (Step::Grant, _) => {
                 self.lease = granted(call, outcome).filter(|_| body.is_some());
                 if self.lease.is_some() {
-                    self.stage = ContenderStep::Enter;
+                    self.step = Step::Enter;
                 }
                 return self.lease.is_some();
             }
-            (ContenderStep::Enter, Some((Body::Txn(reply), revision))) => {
+            (Step::Enter, Some((Body::Txn(reply), revision))) => {
                 self.entered(reply, revision, config, stream);
             }
-            (ContenderStep::Enter, Some((Body::Acquired { key, create_revision }, _))) => {
+            (Step::Enter, Some((Body::Acquired { key, create_revision }, _))) => {
                 self.token =
                     Some(Token { key: key.clone(), create_revision: create_revision.unwrap_or(0) });
-                self.stage = match create_revision {
+                self.step = match create_revision {
                     Some(_) => hold(config, stream),
-                    None => ContenderStep::Confirm,
+                    None => Step::Confirm,
                 };
             }
-            (ContenderStep::Look | ContenderStep::Wait { .. }, _) if !self.has_patience => {
-                self.stage = ContenderStep::Leave;
+            (Step::Look | Step::Wait { .. }, _) if self.has_given_up => {
+                self.step = Step::Leave;
             }
-            (
-                ContenderStep::Look | ContenderStep::Wait { .. },
-                Some((Body::Range(reply), revision)),
-            ) => {
-                self.met(reply.kvs.first(), revision, config, stream);
+            (Step::Look | Step::Wait { .. }, Some((Body::Range(reply), revision))) => {
+                self.looked_up(reply.kvs.first(), revision, config, stream);
             }
-            (ContenderStep::Wait { watches: true, .. }, _) => self.stage = ContenderStep::Look,
-            (ContenderStep::Confirm, Some((Body::Range(reply), _))) => {
+            (Step::Wait { watches: true, .. }, _) => self.step = Step::Look,
+            (Step::Confirm, Some((Body::Range(reply), _))) => {
                 self.confirmed(reply.kvs.first(), config, stream);
             }
-            (ContenderStep::Hold { left }, _) => {
+            (Step::Hold { left }, _) => {
                 let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded)
                     || matches!(outcome, Outcome::Fail(text) if text == NOT_LEADER);
                 match left {
                     _ if is_stopped => self.begin_again(),
-                    0 | 1 => self.stage = ContenderStep::Leave,
-                    left => self.stage = ContenderStep::Hold { left: left - 1 },
+                    0 | 1 => self.step = Step::Leave,
+                    left => self.step = Step::Hold { left: left - 1 },
                 }
             }
-            (ContenderStep::Leave, Some(_)) => {
-                (self.token, self.has_patience) = (None, true);
-                let stays = stream.below(2) == 0 && !self.is_careless;
-                self.stage = if stays { ContenderStep::Enter } else { ContenderStep::Revoke };
+            (Step::Leave, Some(_)) => {
+                (self.token, self.has_given_up) = (None, false);
+                let stays = stream.one_in(2) && !self.is_careless;
+                self.step = if stays { Step::Enter } else { Step::Revoke };
             }
-            (ContenderStep::Revoke, Some(_)) => self.begin_again(),
+            (Step::Revoke, Some(_)) => self.begin_again(),
             _ => return false,
         }
         true
@@ -346,13 +326,13 @@ impl Contender {
     fn confirmed(&mut self, own: Option<&KeyValue>, config: &ContenderConfig, stream: &mut Stream) {
         match (own, &mut self.token) {
             (Some(own), Some(token)) if token.create_revision == own.create_revision => {
-                self.stage = hold(config, stream);
+                self.step = hold(config, stream);
             }
             // The key may be that of an earlier call which had timed out, and may have been deleted
             // and put again since the response: so its predecessors are looked up.
             (Some(own), Some(token)) if token.create_revision == 0 => {
                 token.create_revision = own.create_revision;
-                (self.stage, self.before) = (ContenderStep::Look, None);
+                (self.step, self.predecessor) = (Step::Look, None);
             }
             _ => self.begin_again(),
         }
@@ -373,34 +353,32 @@ impl Contender {
         };
         let create_revision = first(0).map_or(revision, |kv| kv.create_revision);
         let owns = first(1).is_some_and(|kv| kv.key == key);
-        (self.token, self.before) = (Some(Token { key, create_revision }), None);
-        self.stage = ContenderStep::Look;
+        (self.token, self.predecessor) = (Some(Token { key, create_revision }), None);
+        self.step = Step::Look;
         if owns {
-            self.met(None, revision, config, stream);
+            self.looked_up(None, revision, config, stream);
         }
     }
 
     /// Handles the predecessor lookup: waits if there is one, otherwise proceeds.
-    fn met(
+    fn looked_up(
         &mut self,
-        before: Option<&KeyValue>,
+        predecessor: Option<&KeyValue>,
         revision: i64,
         config: &ContenderConfig,
         stream: &mut Stream,
     ) {
-        self.stage = match before {
+        self.step = match predecessor {
             Some(kv) => {
-                self.before = Some(kv.key.clone());
-                ContenderStep::Wait { revision, watches: stream.below(3) != 0 }
+                self.predecessor = Some(kv.key.clone());
+                Step::Wait { revision, watches: stream.below(3) != 0 }
             }
-            None if self.before.is_some() && config.recipe == Recipe::Lock => {
-                ContenderStep::Confirm
-            }
+            None if self.predecessor.is_some() && config.recipe == Recipe::Lock => Step::Confirm,
             None => hold(config, stream),
         };
     }
 }
 
-fn hold(config: &ContenderConfig, stream: &mut Stream) -> ContenderStep {
-    ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) }
+fn hold(config: &ContenderConfig, stream: &mut Stream) -> Step {
+    Step::Hold { left: 1 + stream.below(config.writes.max(1)) }
 }

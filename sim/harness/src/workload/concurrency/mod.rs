@@ -14,56 +14,44 @@ mod tests;
 
 use std::time::Duration;
 
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Percent, Span, Text};
+use detsim_language::value::{Entry, Parameter, Settings};
 use detsim_record::{Call, Operation, Outcome, WatchMessage};
 
 use self::contender::{Contender, ContenderConfig};
 use self::observer::Observer;
 use self::recipe::Recipe;
 use super::lease::is_gone;
-use super::{Clients, Workload, targets, wake_within};
+use super::{Clients, Workload, parameter, send, wake_within};
 
 /// More than a workload has clients.
 const AUTHORS_PER_ROUND: usize = 10_000;
 
-const CLIENTS: Parameter = Parameter {
-    name: "clients",
-    kind: ValueType::Count,
-    default: "4",
-    meaning: "number of contending clients",
-};
-const TTL: Parameter = Parameter {
-    name: "ttl",
-    kind: ValueType::Span,
-    default: "2s..5s",
-    meaning: "TTL of a session's lease, in whole seconds",
-};
-const PAUSE: Parameter = Parameter {
-    name: "pause",
-    kind: ValueType::Span,
-    default: "10ms..200ms",
-    meaning: "how long a client pauses between operations",
-};
-const WAIT_TIMEOUT: Parameter = Parameter {
-    name: "patience",
-    kind: ValueType::Span,
-    default: "3s..15s",
-    meaning: "how long a client waits for a lock or for leadership before it gives up",
-};
-const CARELESS: Parameter = Parameter {
-    name: "careless",
-    kind: ValueType::Percent,
-    default: "15%",
-    meaning: "share of sessions whose client stops renewing the lease but keeps working",
-};
+const CLIENTS: Parameter = parameter("clients", Count, "4", "number of contending clients");
+const TTL: Parameter =
+    parameter("ttl", Span, "2s..5s", "TTL of a session's lease, in whole seconds");
+const PAUSE: Parameter =
+    parameter("pause", Span, "10ms..200ms", "how long a client pauses between operations");
+const WAIT_TIMEOUT: Parameter = parameter(
+    "patience",
+    Span,
+    "3s..15s",
+    "how long a client waits for a lock or for leadership before it gives up",
+);
+const CARELESS: Parameter = parameter(
+    "careless",
+    Percent,
+    "15%",
+    "share of sessions whose client stops renewing the lease but keeps working",
+);
 
-const SERVICE: Parameter = Parameter {
-    name: "service",
-    kind: ValueType::Percent,
-    default: "0%",
-    meaning: "share of sessions that use etcd's Lock or Election API instead of the client-side \
+const SERVICE: Parameter = parameter(
+    "service",
+    Percent,
+    "0%",
+    "share of sessions that use etcd's Lock or Election API instead of the client-side \
               algorithm",
-};
+);
 
 /// The parameters of `lock`.
 pub const LOCK: Entry = Entry {
@@ -73,27 +61,12 @@ pub const LOCK: Entry = Entry {
               fencing",
     parameters: &[
         CLIENTS,
-        Parameter {
-            name: "locks",
-            kind: ValueType::Count,
-            default: "2",
-            meaning: "number of locks",
-        },
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "lock",
-            meaning: "prefix of keys and values",
-        },
+        parameter("locks", Count, "2", "number of locks"),
+        parameter("prefix", Text, "lock", "prefix of keys and values"),
         TTL,
         PAUSE,
         WAIT_TIMEOUT,
-        Parameter {
-            name: "writes",
-            kind: ValueType::Count,
-            default: "6",
-            meaning: "maximum uses of the lock before it is released",
-        },
+        parameter("writes", Count, "6", "maximum uses of the lock before it is released"),
         CARELESS,
         SERVICE,
     ],
@@ -106,33 +79,13 @@ pub const ELECTION: Entry = Entry {
     meaning: "clients campaign, proclaim and resign by etcd's recipe, and others observe",
     parameters: &[
         CLIENTS,
-        Parameter {
-            name: "observers",
-            kind: ValueType::Count,
-            default: "2",
-            meaning: "how many clients observe",
-        },
-        Parameter {
-            name: "elections",
-            kind: ValueType::Count,
-            default: "1",
-            meaning: "number of elections",
-        },
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "elect",
-            meaning: "prefix of keys and values",
-        },
+        parameter("observers", Count, "2", "how many clients observe"),
+        parameter("elections", Count, "1", "number of elections"),
+        parameter("prefix", Text, "elect", "prefix of keys and values"),
         TTL,
         PAUSE,
         WAIT_TIMEOUT,
-        Parameter {
-            name: "writes",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "maximum proclamations before a leader resigns",
-        },
+        parameter("writes", Count, "4", "maximum proclamations before a leader resigns"),
         CARELESS,
         SERVICE,
     ],
@@ -208,17 +161,6 @@ impl ConcurrencyWorkload {
     }
 }
 
-/// Renews the session's lease, or waits for one.
-fn keep(contender: &Contender, slot: usize, clients: &mut dyn Clients) {
-    match contender.kept() {
-        Some(held) => {
-            let member = targets(slot, clients);
-            clients.invoke(slot, member, Call::LeaseKeepAlive { id: held.id });
-        }
-        None => clients.wake(slot, clients.now().after(IDLE)),
-    }
-}
-
 impl Workload for ConcurrencyWorkload {
     fn slots(&self) -> usize {
         2 * self.contenders.len() + self.observers.len()
@@ -233,7 +175,10 @@ impl Workload for ConcurrencyWorkload {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         match self.role(slot) {
             Role::Contender(at) => self.contenders[at].woken(slot, &self.config, clients),
-            Role::SessionRenewer(at) => keep(&self.contenders[at], slot, clients),
+            Role::SessionRenewer(at) => match self.contenders[at].lease_to_renew() {
+                Some(held) => send(slot, Call::LeaseKeepAlive { id: held.id }, clients),
+                None => clients.wake(slot, clients.now().after(IDLE)),
+            },
             Role::Observer(at) => self.observers[at].woken(slot, &self.config, clients),
         }
     }
@@ -255,7 +200,7 @@ impl Workload for ConcurrencyWorkload {
                 {
                     self.contenders[at].lose(id);
                 }
-                let third = match (self.contenders[at].kept(), outcome) {
+                let third = match (self.contenders[at].lease_to_renew(), outcome) {
                     (Some(held), Outcome::Ok(_)) => {
                         Duration::from_millis(held.ttl_s as u64 * 1_000 / 3)
                     }

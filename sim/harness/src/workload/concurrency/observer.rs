@@ -8,14 +8,14 @@ use detsim_record::{Blob, Call, ConcurrencyCall, Outcome, Watch};
 
 use super::contender::ContenderConfig;
 use super::recipe;
-use crate::workload::{Clients, targets, wake_within};
+use crate::workload::{Clients, send, wake_within};
 
 /// How long its watches stay open.
 const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 /// A slot that observes.
 #[derive(Debug, Default)]
-pub(super) struct Observer {
+pub struct Observer {
     /// The election to watch next, and the revision at which it was read.
     seen: Option<(String, i64)>,
     requested: String,
@@ -54,8 +54,7 @@ impl Observer {
                 }
             }
         };
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     /// Handles a completed operation and schedules the next.
@@ -68,7 +67,7 @@ impl Observer {
     ) {
         if !std::mem::take(&mut self.has_watch)
             && let Outcome::Ok(reply) = outcome
-            && clients.stream(slot).below(2) == 0
+            && clients.stream(slot).one_in(2)
         {
             self.seen = Some((self.requested.clone(), reply.header.revision));
         }

@@ -3,15 +3,12 @@
 //! token.
 
 use detsim_record::{
-    Blob, Call, Compare, DeleteRange, Operator, Put, Range, SortOrder, SortTarget, Target, Txn,
-    TxnOp, Watch,
+    Blob, Call, Compare, DeleteRange, Put, Range, SortOrder, SortTarget, Target, TxnOp, Watch,
 };
-
-use crate::workload::generator::prefix_end;
 
 /// Which recipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Recipe {
+pub enum Recipe {
     /// The contender's key has no value; entering also reads the owner.
     Lock,
     /// The contender's key holds what it proclaims.
@@ -20,32 +17,29 @@ pub(super) enum Recipe {
 
 /// A contender's key and its create revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Token {
+pub struct Token {
     pub key: Blob,
     pub create_revision: i64,
 }
 
 /// The key of the contender with this lease.
-pub(super) fn contender(name: &str, lease: i64) -> Blob {
+pub fn contender(name: &str, lease: i64) -> Blob {
     let sign = if lease < 0 { "-" } else { "" };
     Blob::text(&format!("{name}/{sign}{:x}", lease.unsigned_abs()))
 }
 
 /// Up to `limit` contenders, the owner first.
-pub(super) fn contenders(name: &str, limit: i64) -> Range {
-    let key = Blob::text(&format!("{name}/"));
+pub fn contenders(name: &str, limit: i64) -> Range {
     Range {
-        range_end: prefix_end(&key),
-        key,
         limit,
         sort_order: SortOrder::Ascend,
         sort_target: SortTarget::Create,
-        ..Range::default()
+        ..Range::with_prefix(&Blob::text(&format!("{name}/")))
     }
 }
 
 /// Reads the contender's immediate predecessor.
-pub(super) fn predecessor(name: &str, token: &Token) -> Call {
+pub fn predecessor(name: &str, token: &Token) -> Call {
     Call::Range(Range {
         sort_order: SortOrder::Descend,
         max_create_revision: token.create_revision - 1,
@@ -54,56 +48,41 @@ pub(super) fn predecessor(name: &str, token: &Token) -> Call {
 }
 
 /// Creates the contender's key, or reads it if it exists.
-pub(super) fn enter(recipe: Recipe, name: &str, lease: i64, value: Blob) -> Call {
+pub fn enter(recipe: Recipe, name: &str, lease: i64, value: Blob) -> Call {
     let key = contender(name, lease);
     let put = Put { key: key.clone(), value, lease, ..Put::default() };
     let mut success = vec![TxnOp::Put(put)];
-    let mut failure = vec![TxnOp::Range(get(&key))];
+    let mut failure = vec![TxnOp::Range(Range::get(key.clone()))];
     if recipe == Recipe::Lock {
         success.push(TxnOp::Range(contenders(name, 1)));
         failure.push(TxnOp::Range(contenders(name, 1)));
     }
-    txn(created(&key, 0), success, failure)
+    Call::txn(vec![Compare::equal(key, Target::Create(0))], success, failure)
 }
 
 /// A write that takes effect only while the token is valid.
-pub(super) fn fenced(token: &Token, put: Put) -> Call {
-    let failure = vec![TxnOp::Range(get(&token.key))];
-    txn(created(&token.key, token.create_revision), vec![TxnOp::Put(put)], failure)
+pub fn fenced(token: &Token, put: Put) -> Call {
+    let failure = vec![TxnOp::Range(Range::get(token.key.clone()))];
+    Call::txn(is_valid(token), vec![TxnOp::Put(put)], failure)
 }
 
 /// Deletes the contender's key; in an election, only if the token is still valid.
-pub(super) fn leave(recipe: Recipe, token: &Token) -> Call {
-    let delete = DeleteRange { key: token.key.clone(), ..DeleteRange::default() };
+pub fn leave(recipe: Recipe, token: &Token) -> Call {
+    let delete = DeleteRange::key(token.key.clone());
     match recipe {
         Recipe::Lock => Call::DeleteRange(delete),
-        Recipe::Election => txn(
-            created(&token.key, token.create_revision),
-            vec![TxnOp::DeleteRange(delete)],
-            Vec::new(),
-        ),
+        Recipe::Election => {
+            Call::txn(is_valid(token), vec![TxnOp::DeleteRange(delete)], Vec::new())
+        }
     }
 }
 
 /// The next change of a key after a revision.
-pub(super) fn await_change(key: &Blob, after: i64) -> Call {
+pub fn await_change(key: &Blob, after: i64) -> Call {
     Call::Watch(Watch { key: key.clone(), start_revision: after + 1, ..Watch::default() })
 }
 
-/// A get of one key.
-pub(super) fn get(key: &Blob) -> Range {
-    Range { key: key.clone(), ..Range::default() }
-}
-
-fn created(key: &Blob, create_revision: i64) -> Compare {
-    Compare {
-        key: key.clone(),
-        range_end: Blob::default(),
-        operator: Operator::Equal,
-        target: Target::Create(create_revision),
-    }
-}
-
-fn txn(compare: Compare, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Call {
-    Call::Txn(Box::new(Txn { compare: vec![compare], success, failure }))
+/// The condition that the contender's key still has the create revision of its token.
+fn is_valid(token: &Token) -> Vec<Compare> {
+    vec![Compare::equal(token.key.clone(), Target::Create(token.create_revision))]
 }

@@ -4,19 +4,19 @@
 
 use std::time::Duration;
 
-use detsim_record::{Blob, Call, KeyValue, Outcome, Time};
+use detsim_record::{Blob, Call, KeyValue, Outcome, Range, Time};
 
 use super::requests::{self, WriteOutcome};
 use crate::workload::generator::ValueGenerator;
 
 /// The record's lifetime.
-const GOOD_FOR: Duration = Duration::from_secs(3);
+const LEASE_DURATION: Duration = Duration::from_secs(3);
 /// How often the leader renews the record and the others poll it.
-pub(super) const EVERY: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_millis(900));
+pub const EVERY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(900));
 
 /// A slot that wants to lead.
-pub(super) struct Candidate {
+#[derive(Default)]
+pub struct Candidate {
     generator: ValueGenerator,
     record: Blob,
     /// The last value it wrote.
@@ -33,10 +33,7 @@ impl Candidate {
         Candidate {
             generator: ValueGenerator::new(prefix, slot),
             record: Blob::text(&format!("{prefix}leases/manager")),
-            own: None,
-            writes: None,
-            seen: None,
-            is_missing: false,
+            ..Candidate::default()
         }
     }
 
@@ -47,11 +44,11 @@ impl Candidate {
             return requests::create(&self.record, value, 0);
         }
         let Some((kv, since)) = &self.seen else {
-            return Call::Range(requests::get(&self.record));
+            return Call::Range(Range::get(self.record.clone()));
         };
         let is_own = self.own.as_ref() == Some(&kv.value);
-        if !is_own && now.since(*since) < GOOD_FOR {
-            return Call::Range(requests::get(&self.record));
+        if !is_own && now.since(*since) < LEASE_DURATION {
+            return Call::Range(Range::get(self.record.clone()));
         }
         let revision = kv.mod_revision;
         let value = self.next_value();

@@ -7,7 +7,7 @@ use super::requests::{self, WriteOutcome};
 
 /// A slot that compacts.
 #[derive(Debug)]
-pub(super) struct Compactor {
+pub struct Compactor {
     record: Blob,
     /// The version of the record as it was seen last.
     version: i64,

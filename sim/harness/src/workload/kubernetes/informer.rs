@@ -10,14 +10,14 @@ use detsim_spec::model::Refusal;
 
 use super::KubernetesConfig;
 use super::requests;
-use crate::workload::generator::prefix_end;
+use crate::workload::refusal;
 
 /// The interval of progress requests, on watches that send them.
 const PROGRESS_MS: u64 = 300;
 
 /// An informer's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum InformerPhase {
+enum Phase {
     /// Fetches the first page, or the one after this key at this revision.
     List(Option<(Blob, i64)>),
     /// Is up to date through this revision.
@@ -26,10 +26,10 @@ enum InformerPhase {
 
 /// A slot that keeps a cache up to date.
 #[derive(Debug)]
-pub(super) struct Informer {
+pub struct Informer {
     resource: Blob,
-    stage: InformerPhase,
-    is_open: bool,
+    phase: Phase,
+    pub is_open: bool,
     /// The watch was cancelled because history is compacted.
     is_expired: bool,
     /// A page's revision was compacted, so the next list is not paginated.
@@ -41,32 +41,27 @@ impl Informer {
     pub fn new(resource: &str) -> Informer {
         Informer {
             resource: Blob::text(resource),
-            stage: InformerPhase::List(None),
+            phase: Phase::List(None),
             is_open: false,
             is_expired: false,
             lists_whole: false,
         }
     }
 
-    /// Whether a watch is open.
-    pub fn is_open(&self) -> bool {
-        self.is_open
-    }
-
     /// The next request.
     pub fn call(&mut self, config: &KubernetesConfig, stream: &mut Stream) -> Call {
-        match &self.stage {
-            InformerPhase::List(after) => {
+        match &self.phase {
+            Phase::List(after) => {
                 let after = after.as_ref().map(|(last, revision)| (last, *revision));
                 let limit = if self.lists_whole { 0 } else { config.page };
                 requests::page(&self.resource, limit, after)
             }
-            InformerPhase::Watch(revision) => {
+            Phase::Watch(revision) => {
                 self.is_open = true;
-                let asks = stream.below(2) == 0;
+                let asks = stream.one_in(2);
                 Call::Watch(Watch {
                     key: self.resource.clone(),
-                    range_end: prefix_end(&self.resource),
+                    range_end: self.resource.prefix_end(),
                     start_revision: revision + 1,
                     prev_kv: true,
                     progress_notify: true,
@@ -79,7 +74,7 @@ impl Informer {
 
     /// Processes a watch message.
     pub fn watched(&mut self, message: &WatchMessage) {
-        let InformerPhase::Watch(revision) = &mut self.stage else { return };
+        let Phase::Watch(revision) = &mut self.phase else { return };
         if let Some(event) = message.events.last() {
             *revision = (*revision).max(event.kv.mod_revision);
         } else if message.progress {
@@ -95,27 +90,27 @@ impl Informer {
             (Duration::from_millis(50), Duration::from_millis(800));
         if std::mem::take(&mut self.is_open) {
             // Occasionally relist without a reason.
-            if std::mem::take(&mut self.is_expired) || stream.below(8) == 0 {
-                self.stage = InformerPhase::List(None);
+            if std::mem::take(&mut self.is_expired) || stream.one_in(8) {
+                self.phase = Phase::List(None);
             }
-            return if matches!(outcome, Outcome::Ok(_)) { AT_ONCE } else { AFTER_FAILURE };
+            return if outcome.is_ok() { AT_ONCE } else { AFTER_FAILURE };
         }
         match outcome {
             Outcome::Ok(reply) => {
                 let Body::Range(body) = &reply.body else { return AFTER_FAILURE };
-                let revision = match &self.stage {
-                    InformerPhase::List(Some((_, revision))) => *revision,
+                let revision = match &self.phase {
+                    Phase::List(Some((_, revision))) => *revision,
                     _ => reply.header.revision,
                 };
                 self.lists_whole = false;
-                self.stage = match body.kvs.last().filter(|_| body.more) {
-                    Some(last) => InformerPhase::List(Some((last.key.clone(), revision))),
-                    None => InformerPhase::Watch(revision),
+                self.phase = match body.kvs.last().filter(|_| body.more) {
+                    Some(last) => Phase::List(Some((last.key.clone(), revision))),
+                    None => Phase::Watch(revision),
                 };
                 AT_ONCE
             }
-            Outcome::Fail(text) if Refusal::from_text(text) == Some(Refusal::Compacted) => {
-                (self.stage, self.lists_whole) = (InformerPhase::List(None), true);
+            _ if refusal(outcome) == Some(Refusal::Compacted) => {
+                (self.phase, self.lists_whole) = (Phase::List(None), true);
                 AT_ONCE
             }
             Outcome::Fail(_) | Outcome::Unknown(_) => AFTER_FAILURE,
@@ -141,7 +136,7 @@ mod tests {
         };
         let mut stream = detsim_kernel::seed::Streams::new(1).stream("informer");
         let mut informer = Informer::new("/r0/");
-        informer.stage = InformerPhase::List(Some((Blob::text("/r0/3"), 7)));
+        informer.phase = Phase::List(Some((Blob::text("/r0/3"), 7)));
         let limits = |informer: &mut Informer, stream: &mut Stream| {
             let Call::Range(range) = informer.call(&config, stream) else { panic!("it lists") };
             (range.limit, range.revision)
@@ -157,6 +152,6 @@ mod tests {
             body: Body::Range(RangeReply::default()),
         };
         informer.completed(&Outcome::Ok(reply), &mut stream);
-        assert_eq!((informer.lists_whole, &informer.stage), (false, &InformerPhase::Watch(9)));
+        assert_eq!((informer.lists_whole, &informer.phase), (false, &Phase::Watch(9)));
     }
 }

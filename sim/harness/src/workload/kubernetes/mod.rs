@@ -14,7 +14,8 @@ mod writer;
 
 use std::time::Duration;
 
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Rate, Span, Text};
+use detsim_language::value::{Entry, Settings};
 use detsim_record::{Operation, Outcome, WatchMessage};
 
 use self::candidate::Candidate;
@@ -22,7 +23,7 @@ use self::compactor::Compactor;
 use self::informer::Informer;
 use self::writer::Writer;
 use super::generator::SIZE;
-use super::{Clients, Pace, Workload, targets, wake_within};
+use super::{Clients, Pace, Workload, parameter, send, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -30,78 +31,28 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "writers, informers, compactors and leader election as Kubernetes has them",
     parameters: &[
-        Parameter {
-            name: "writers",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "clients that create, change and delete objects",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Rate,
-            default: "60/s",
-            meaning: "operations per second of all writers together",
-        },
-        Parameter {
-            name: "informers",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "clients that list and watch a resource",
-        },
-        Parameter {
-            name: "resources",
-            kind: ValueType::Count,
-            default: "2",
-            meaning: "number of resources",
-        },
-        Parameter {
-            name: "objects",
-            kind: ValueType::Count,
-            default: "20",
-            meaning: "maximum objects per resource",
-        },
-        Parameter {
-            name: "page",
-            kind: ValueType::Count,
-            default: "5",
-            meaning: "objects per list page",
-        },
-        Parameter {
-            name: "open",
-            kind: ValueType::Span,
-            default: "1s..8s",
-            meaning: "how long a watch is open before the informer reopens it",
-        },
-        Parameter {
-            name: "compactors",
-            kind: ValueType::Count,
-            default: "2",
-            meaning: "clients that race to compact",
-        },
-        Parameter {
-            name: "compact",
-            kind: ValueType::Span,
-            default: "2s..3s",
-            meaning: "how long a compactor waits between rounds",
-        },
-        Parameter {
-            name: "candidates",
-            kind: ValueType::Count,
-            default: "2",
-            meaning: "clients that compete in Kubernetes-style leader election",
-        },
-        Parameter {
-            name: "ttl",
-            kind: ValueType::Span,
-            default: "4s..10s",
-            meaning: "TTL of Kubernetes Event objects, in whole seconds",
-        },
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "/registry/",
-            meaning: "prefix of keys and values",
-        },
+        parameter("writers", Count, "4", "clients that create, change and delete objects"),
+        parameter("rate", Rate, "60/s", "operations per second of all writers together"),
+        parameter("informers", Count, "4", "clients that list and watch a resource"),
+        parameter("resources", Count, "2", "number of resources"),
+        parameter("objects", Count, "20", "maximum objects per resource"),
+        parameter("page", Count, "5", "objects per list page"),
+        parameter(
+            "open",
+            Span,
+            "1s..8s",
+            "how long a watch is open before the informer reopens it",
+        ),
+        parameter("compactors", Count, "2", "clients that race to compact"),
+        parameter("compact", Span, "2s..3s", "how long a compactor waits between rounds"),
+        parameter(
+            "candidates",
+            Count,
+            "2",
+            "clients that compete in Kubernetes-style leader election",
+        ),
+        parameter("ttl", Span, "4s..10s", "TTL of Kubernetes Event objects, in whole seconds"),
+        parameter("prefix", Text, "/registry/", "prefix of keys and values"),
         SIZE,
     ],
 };
@@ -223,20 +174,19 @@ impl Workload for Kubernetes {
             Role::Writer(writer) => writer.call(&config, now, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(),
             Role::Candidate(candidate) => candidate.call(now),
-            Role::Informer(informer) if informer.is_open() => {
+            Role::Informer(informer) if informer.is_open => {
                 clients.close(slot);
                 return;
             }
             Role::Informer(informer) => {
                 let call = informer.call(&config, clients.stream(slot));
-                if informer.is_open() {
+                if informer.is_open {
                     wake_within(slot, open, clients);
                 }
                 call
             }
         };
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(

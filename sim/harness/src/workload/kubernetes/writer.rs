@@ -5,37 +5,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{Blob, Body, Call, Outcome, Time, TxnOp};
-use detsim_spec::model::Refusal;
+use detsim_record::{Blob, Body, Call, Outcome, Range, Time, TxnOp};
 
 use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};
 use crate::workload::generator::ValueGenerator;
+use crate::workload::lease::is_missing;
 
 /// A lease is reused for new events during this percentage of its TTL, unless it fills up.
 const REUSED_FOR: u64 = 20;
 const EVENTS_PER_LEASE: u32 = 20;
-
-#[derive(Clone, Copy, Debug)]
-enum Act {
-    Get,
-    Count,
-    ListLocally,
-    Create,
-    Update,
-    Delete,
-    Event,
-}
-
-const ACTS: [(u64, Act); 7] = [
-    (10, Act::Get),
-    (3, Act::Count),
-    (4, Act::ListLocally),
-    (15, Act::Create),
-    (50, Act::Update),
-    (10, Act::Delete),
-    (8, Act::Event),
-];
 
 /// A lease that takes events.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +25,8 @@ struct EventLease {
 }
 
 /// A slot that writes.
-pub(super) struct Writer {
+#[derive(Default)]
+pub struct Writer {
     generator: ValueGenerator,
     /// The modification revision of objects as they were seen last.
     known: BTreeMap<Blob, i64>,
@@ -62,15 +42,7 @@ pub(super) struct Writer {
 impl Writer {
     /// A writer that has seen no objects.
     pub fn new(prefix: &str, slot: usize) -> Writer {
-        Writer {
-            generator: ValueGenerator::new(prefix, slot),
-            known: BTreeMap::new(),
-            object: None,
-            unsure: None,
-            lease: None,
-            events: 0,
-            slot,
-        }
+        Writer { generator: ValueGenerator::new(prefix, slot), slot, ..Writer::default() }
     }
 
     /// The next request.
@@ -79,37 +51,30 @@ impl Writer {
         let number = stream.below(config.objects.max(1));
         let object = Blob::text(&format!("{resource}o{number}"));
         if let Some(unsure) = self.unsure.take() {
-            let call = Call::Range(requests::get(&unsure));
-            self.object = Some(unsure);
-            return call;
+            self.object = Some(unsure.clone());
+            return Call::Range(Range::get(unsure));
         }
-        self.object = Some(object.clone());
-        let resource = Blob::text(&resource);
-        let known = self.known.get(&object).copied();
-        match (stream.weigh(&ACTS), known) {
-            (Act::Create, _) | (Act::Update | Act::Delete, None) => {
+        let list = Range::with_prefix(&Blob::text(&resource));
+        self.object = None;
+        let call = match (stream.below(100), self.known.get(&object)) {
+            (0..10, _) => Call::Range(Range::get(object.clone())),
+            (10..13, _) => return Call::Range(Range { count_only: true, ..list }),
+            (13..17, _) => return Call::Range(Range { serializable: true, ..list }),
+            (17..32, _) | (32..92, None) => {
                 requests::create(&object, self.generator.value(config.object_bytes), 0)
             }
-            (Act::Update, Some(revision)) => {
+            (32..82, Some(&revision)) => {
                 requests::update(&object, self.generator.value(config.object_bytes), revision)
             }
-            (Act::Delete, Some(revision)) => requests::delete(&object, revision),
-            (Act::Get, _) => Call::Range(requests::get(&object)),
-            (Act::Count, _) => {
-                self.object = None;
-                Call::Range(detsim_record::Range { count_only: true, ..requests::all(&resource) })
-            }
-            (Act::ListLocally, _) => {
-                self.object = None;
-                Call::Range(detsim_record::Range { serializable: true, ..requests::all(&resource) })
-            }
-            (Act::Event, _) => self.event(config, now, stream),
-        }
+            (82..92, Some(&revision)) => requests::delete(&object, revision),
+            _ => return self.event(config, now, stream),
+        };
+        self.object = Some(object);
+        call
     }
 
     /// An event, or first a lease to put it on.
     fn event(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
-        self.object = None;
         let is_open = |lease: &EventLease| lease.until > now && lease.events < EVENTS_PER_LEASE;
         match self.lease.as_mut().filter(|lease| is_open(lease)) {
             Some(lease) => {
@@ -136,9 +101,7 @@ impl Writer {
             self.lease = Some(lease);
             return;
         }
-        if let Outcome::Fail(text) = outcome
-            && Refusal::from_text(text) == Some(Refusal::LeaseNotFound)
-        {
+        if is_missing(outcome) {
             self.lease = None;
         }
         let Some(object) = self.object.take() else { return };

@@ -4,7 +4,7 @@
 //! Each client has its own keys. It moves some to other clients' leases, and they are deleted with
 //! those leases. Failed reads and renewals are retried; writes are not.
 
-mod life;
+mod lifecycle;
 #[cfg(test)]
 mod tests;
 
@@ -12,15 +12,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
-use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, Range};
-use detsim_record::{Txn, TxnOp};
+use detsim_language::value::ValueType::{Count, Span, Text};
+use detsim_language::value::{Entry, Settings};
+use detsim_record::TxnOp;
+use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put};
 use detsim_spec::model::Refusal;
 
-use self::life::{Act, Pause, Step};
+use self::lifecycle::{Act, Pause, Step};
 use super::generator::ValueGenerator;
 use super::pool::Pool;
-use super::{Clients, Workload, is_refusal, is_repeatable, targets};
+use super::{Clients, Workload, parameter, refusal, send, should_retry};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -28,42 +29,22 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "clients grant leases, attach keys, renew, and revoke or let expire",
     parameters: &[
-        Parameter {
-            name: "clients",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "number of clients",
-        },
-        Parameter {
-            name: "keys",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "how many keys each client has",
-        },
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "l",
-            meaning: "prefix of keys and values",
-        },
-        Parameter {
-            name: "ttl",
-            kind: ValueType::Span,
-            default: "2s..10s",
-            meaning: "lease TTL, in whole seconds; short ones are likelier",
-        },
-        Parameter {
-            name: "renewals",
-            kind: ValueType::Count,
-            default: "6",
-            meaning: "maximum renewals of a lease, about one per third of its TTL",
-        },
-        Parameter {
-            name: "pause",
-            kind: ValueType::Span,
-            default: "10ms..200ms",
-            meaning: "how long a client pauses between other operations",
-        },
+        parameter("clients", Count, "4", "number of clients"),
+        parameter("keys", Count, "4", "how many keys each client has"),
+        parameter("prefix", Text, "l", "prefix of keys and values"),
+        parameter("ttl", Span, "2s..10s", "lease TTL, in whole seconds; short ones are likelier"),
+        parameter(
+            "renewals",
+            Count,
+            "6",
+            "maximum renewals of a lease, about one per third of its TTL",
+        ),
+        parameter(
+            "pause",
+            Span,
+            "10ms..200ms",
+            "how long a client pauses between other operations",
+        ),
     ],
 };
 
@@ -72,8 +53,8 @@ const REPEATS_MAX: u32 = 3;
 /// The minimum TTL that a client assumes until the server reports the granted one.
 const TTL_MIN_S: i64 = 2;
 
-/// The maximum distance of a `Pause::Brink` renewal from the lease's expiry.
-const BRINK: Duration = Duration::from_millis(500);
+/// The maximum distance of a `Pause::NearExpiry` renewal from the lease's expiry.
+const NEAR_EXPIRY: Duration = Duration::from_millis(500);
 /// The maximum delay between a lease's expiry and the read that follows.
 const LATE: Duration = Duration::from_secs(4);
 
@@ -87,11 +68,12 @@ pub struct LeaseWorkload {
 
 /// A lease as its slot knows it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub struct Held {
     pub id: i64,
     pub ttl_s: i64,
 }
 
+#[derive(Default)]
 struct Slot {
     generator: ValueGenerator,
     keys: Pool,
@@ -115,12 +97,7 @@ impl LeaseWorkload {
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot),
             keys: Pool::new(&format!("{prefix}{slot}-"), number("keys")),
-            steps: VecDeque::new(),
-            after: VecDeque::new(),
-            step: None,
-            held: None,
-            second: None,
-            repeats: 0,
+            ..Slot::default()
         };
         let ttl = span("ttl");
         LeaseWorkload {
@@ -132,25 +109,24 @@ impl LeaseWorkload {
     }
 
     /// Schedules the slot's next step.
-    fn go_on(&mut self, slot: usize, clients: &mut dyn Clients) {
+    fn schedule_next(&mut self, slot: usize, clients: &mut dyn Clients) {
         let now = clients.now();
         let stream = clients.stream(slot);
         let state = &mut self.slots[slot];
-        let mut step = state.steps.pop_front().or_else(|| state.after.pop_front());
-        if step.is_none() {
-            let life = life::draw(self.ttl_s, self.renewals, &state.keys, stream);
-            (state.steps, state.after) = life;
+        if state.steps.is_empty() && state.after.is_empty() {
+            (state.steps, state.after) =
+                lifecycle::draw(self.ttl_s, self.renewals, &state.keys, stream);
             (state.held, state.second) = (None, None);
-            step = state.steps.pop_front();
         }
-        let step = step.expect("a life begins with a grant");
+        let step = state.steps.pop_front().or_else(|| state.after.pop_front());
+        let step = step.expect("a lifecycle begins with a grant");
         let ttl_s = state.held.map_or(TTL_MIN_S, |held| held.ttl_s) as u64;
         let ttl = Duration::from_secs(ttl_s);
         let (low, high) = match step.pause {
             Pause::Short => self.pause,
             Pause::Third => (ttl * 4 / 15, ttl * 6 / 15),
-            Pause::Brink => (ttl.saturating_sub(BRINK), ttl + BRINK),
-            Pause::Over => (ttl, ttl + LATE),
+            Pause::NearExpiry => (ttl.saturating_sub(NEAR_EXPIRY), ttl + NEAR_EXPIRY),
+            Pause::PastExpiry => (ttl, ttl + LATE),
         };
         let at = now.after(stream.duration(low, high));
         state.step = Some(step);
@@ -160,7 +136,7 @@ impl LeaseWorkload {
     /// The request of a step.
     fn call(&mut self, slot: usize, act: &Act, stream: &mut Stream) -> Call {
         let others: Vec<i64> =
-            self.slots.iter().filter_map(|slot| slot.held).map(|h| h.id).collect();
+            self.slots.iter().filter_map(|slot| slot.held).map(|held| held.id).collect();
         let state = &mut self.slots[slot];
         let own = state.held.map_or(0, |held| held.id);
         let mut put = |key: &Blob, lease: i64| {
@@ -171,14 +147,14 @@ impl LeaseWorkload {
             Act::Grant { ttl_s, is_automatic: true } => Call::LeaseGrant { id: 0, ttl_s: *ttl_s },
             Act::Grant { ttl_s, .. } | Act::GrantSecond { ttl_s } => {
                 let id = state.generator.lease();
-                let id = if stream.below(10) == 0 { -id } else { id };
+                let id = if stream.one_in(10) { -id } else { id };
                 Call::LeaseGrant { id, ttl_s: *ttl_s }
             }
             Act::GrantAgain => Call::LeaseGrant { id: own, ttl_s: TTL_MIN_S },
             Act::Attach(key) => Call::Put(put(key, own)),
             Act::AttachAll(keys) => {
                 let success = keys.iter().map(|key| TxnOp::Put(put(key, own))).collect();
-                Call::Txn(Box::new(Txn { success, ..Txn::default() }))
+                Call::txn(vec![], success, vec![])
             }
             Act::Detach(key) => Call::Put(put(key, 0)),
             Act::Move(key) => {
@@ -187,16 +163,11 @@ impl LeaseWorkload {
                 Call::Put(put(key, state.second.map_or(other, |second| second.id)))
             }
             Act::Retain(key) => Call::Put(Put { ignore_lease: true, ..put(key, 0) }),
-            Act::Delete(key) => {
-                Call::DeleteRange(DeleteRange { key: key.clone(), ..DeleteRange::default() })
-            }
+            Act::Delete(key) => Call::DeleteRange(DeleteRange::key(key.clone())),
             Act::Renew => Call::LeaseKeepAlive { id: own },
             Act::Look { keys } => Call::LeaseTimeToLive { id: own, keys: *keys },
             Act::List => Call::LeaseLeases,
-            Act::Read => {
-                let (key, range_end) = state.keys.all();
-                Call::Range(Range { key, range_end, ..Range::default() })
-            }
+            Act::Read => Call::Range(state.keys.read_all()),
             Act::Revoke => Call::LeaseRevoke { id: own },
             Act::RevokeSecond => {
                 Call::LeaseRevoke { id: state.second.map_or(own, |second| second.id) }
@@ -208,9 +179,7 @@ impl LeaseWorkload {
 impl Slot {
     /// Processes a step's outcome.
     fn learn(&mut self, step: Step, call: &Call, outcome: &Outcome) {
-        let is_ok = matches!(outcome, Outcome::Ok(_));
-        let is_final = is_ok || matches!(outcome, Outcome::Fail(text) if is_refusal(text));
-        if !is_final && is_repeatable(call) && self.repeats < REPEATS_MAX {
+        if should_retry(call, outcome) && self.repeats < REPEATS_MAX {
             self.repeats += 1;
             self.steps.push_front(Step { pause: Pause::Short, ..step });
             return;
@@ -233,7 +202,7 @@ impl Slot {
 }
 
 /// The lease that a grant made, or may have made.
-pub(super) fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
+pub fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
     match (call, outcome) {
         (_, Outcome::Ok(reply)) => match reply.body {
             Body::LeaseGrant { id, ttl_s } => Some(Held { id, ttl_s }),
@@ -247,15 +216,14 @@ pub(super) fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
 }
 
 /// Whether a renewal came too late.
-pub(super) fn is_gone(outcome: &Outcome) -> bool {
+pub fn is_gone(outcome: &Outcome) -> bool {
     let Outcome::Ok(reply) = outcome else { return false };
     matches!(reply.body, Body::LeaseKeepAlive { ttl_s: 0, .. })
 }
 
 /// Whether a request was refused because its lease does not exist.
-pub(super) fn is_missing(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Fail(text)
-        if Refusal::from_text(text) == Some(Refusal::LeaseNotFound))
+pub fn is_missing(outcome: &Outcome) -> bool {
+    refusal(outcome) == Some(Refusal::LeaseNotFound)
 }
 
 impl Workload for LeaseWorkload {
@@ -265,15 +233,14 @@ impl Workload for LeaseWorkload {
 
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.slots.len() {
-            self.go_on(slot, clients);
+            self.schedule_next(slot, clients);
         }
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let step = self.slots[slot].step.clone().expect("a slot that waits has a step");
         let call = self.call(slot, &step.act, clients.stream(slot));
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(
@@ -286,6 +253,6 @@ impl Workload for LeaseWorkload {
         let state = &mut self.slots[slot];
         let step = state.step.take().expect("a slot that was busy has a step");
         state.learn(step, &operation.call, outcome);
-        self.go_on(slot, clients);
+        self.schedule_next(slot, clients);
     }
 }

@@ -4,7 +4,7 @@
 use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 
 /// The values of `avoid=`.
-pub(super) const WORDS: &[&str] =
+pub const WORDS: &[&str] =
     &["nothing", "past-in-txn", "keys-only", "compact-zero", "negative-stream", EMPTY_STORE];
 
 /// The value of `avoid=` with which no deletion takes [`ANCHOR`].
@@ -73,7 +73,7 @@ impl Avoid {
     }
 
     fn delete(self, delete: &mut DeleteRange) {
-        if self.empty_store && delete.key == Blob::text("\0") {
+        if self.empty_store && delete.key == Blob::UNBOUNDED {
             delete.key = Blob::text(&format!("{ANCHOR}\0"));
         }
     }
@@ -102,7 +102,7 @@ mod tests {
     fn a_deletion_of_all_keys_spares_the_anchor() {
         let from = |key: &str| {
             let key = Blob::text(key);
-            let range_end = Blob::text("\0");
+            let range_end = Blob::UNBOUNDED;
             Call::DeleteRange(DeleteRange { key, range_end, prev_kv: false })
         };
         let avoid = Avoid::of(&[EMPTY_STORE.to_owned()]);

@@ -12,7 +12,7 @@ const TRIES: usize = 8;
 
 impl Draft<'_> {
     /// A write that changes what a read returns, or a read that shows a write half done.
-    pub(super) fn conflicting(&mut self, call: &Call) -> Call {
+    pub fn conflicting(&mut self, call: &Call) -> Call {
         match call {
             Call::Range(range) => self.change(&range.key, &range.range_end),
             Call::Txn(txn) if call.is_read() => match (txn.compare.first(), txn.success.first()) {
@@ -31,10 +31,10 @@ impl Draft<'_> {
             }
             Call::Compact { revision, .. } => {
                 let revision = (revision - self.stream.below(2) as i64).max(0);
-                Call::Range(Range { revision, serializable: true, ..self.overview() })
+                Call::Range(Range { revision, serializable: true, ..self.pool.read_all() })
             }
             // A linearizable read would wait for the write.
-            _ => Call::Range(Range { serializable: true, ..self.overview() }),
+            _ => Call::Range(Range { serializable: true, ..self.pool.read_all() }),
         }
     }
 

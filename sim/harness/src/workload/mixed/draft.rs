@@ -4,71 +4,15 @@
 //! choices depend on the replies that it has seen, and on the leases of all sessions.
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{Call, Range};
+use detsim_record::{Blob, Call, Range};
 
 use super::observed::Observed;
 use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 
-/// A kind of operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OperationKind {
-    Get,
-    SerializableGet,
-    List,
-    SerializableList,
-    Historic,
-    Put,
-    Attach,
-    Delete,
-    DeleteSeveral,
-    Swap,
-    SwapLater,
-    Several,
-    Nested,
-    Reading,
-    Grant,
-    Revoke,
-    KeepAlive,
-    TimeToLive,
-    Leases,
-}
-
-const READS: [(u64, OperationKind); 6] = [
-    (34, OperationKind::Get),
-    (12, OperationKind::SerializableGet),
-    (16, OperationKind::List),
-    (10, OperationKind::SerializableList),
-    (22, OperationKind::Historic),
-    (6, OperationKind::Reading),
-];
-
-const WRITES: [(u64, OperationKind); 8] = [
-    (48, OperationKind::Put),
-    (6, OperationKind::Attach),
-    (10, OperationKind::Delete),
-    (3, OperationKind::DeleteSeveral),
-    (5, OperationKind::Swap),
-    (11, OperationKind::SwapLater),
-    (13, OperationKind::Several),
-    (4, OperationKind::Nested),
-];
-
-const DELETES: [(u64, OperationKind); 2] =
-    [(3, OperationKind::Delete), (1, OperationKind::DeleteSeveral)];
-
-const LEASES: [(u64, OperationKind); 6] = [
-    (40, OperationKind::Attach),
-    (30, OperationKind::Grant),
-    (20, OperationKind::Revoke),
-    (20, OperationKind::KeepAlive),
-    (20, OperationKind::TimeToLive),
-    (10, OperationKind::Leases),
-];
-
 /// The share of each kind of operation, per 10,000; the rest are writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Shares {
+pub struct Shares {
     /// Deliberately invalid requests.
     pub invalid: u64,
     /// Compactions.
@@ -82,15 +26,15 @@ pub(super) struct Shares {
 }
 
 /// What a slot does next.
-pub(super) enum Next {
+pub enum Next {
     /// A single call.
     Call(Call),
     /// A read of a key, followed by a compare-and-swap on the result.
-    SwapAfter(Range),
+    SwapAfter(Blob),
 }
 
 /// The builder of one operation.
-pub(super) struct Draft<'a> {
+pub struct Draft<'a> {
     /// The slot's random stream.
     pub stream: &'a mut Stream,
     /// The keys.
@@ -107,63 +51,67 @@ pub(super) struct Draft<'a> {
 
 impl Draft<'_> {
     /// An operation of the mix.
-    pub(super) fn next(&mut self, shares: &Shares) -> Next {
+    pub fn next(&mut self, shares: &Shares) -> Next {
         let mut at = self.stream.below(10_000);
         let mut falls_in = |share: u64| {
             let is_here = at < share;
             at = at.saturating_sub(share);
             is_here
         };
-        if falls_in(shares.invalid) {
-            return Next::Call(self.invalid());
-        }
-        if falls_in(shares.compactions) {
-            return Next::Call(self.compact());
-        }
-        let kind = if falls_in(shares.deletes) {
-            self.stream.weigh(&DELETES)
+        Next::Call(if falls_in(shares.invalid) {
+            self.invalid()
+        } else if falls_in(shares.compactions) {
+            self.compact()
+        } else if falls_in(shares.deletes) {
+            Call::DeleteRange(if self.stream.below(4) < 3 {
+                self.delete()
+            } else {
+                self.delete_several()
+            })
         } else if falls_in(shares.leases) {
-            self.stream.weigh(&LEASES)
+            self.any_lease_call()
         } else if falls_in(shares.reads) {
-            self.stream.weigh(&READS)
+            self.any_read()
         } else {
-            self.stream.weigh(&WRITES)
-        };
-        self.of_kind(*kind)
+            return self.any_write();
+        })
     }
 
-    fn of_kind(&mut self, kind: OperationKind) -> Next {
-        let txn = |txn| Call::Txn(Box::new(txn));
-        Next::Call(match kind {
-            OperationKind::Get => Call::Range(self.get()),
-            OperationKind::SerializableGet => {
-                Call::Range(Range { serializable: true, ..self.get() })
-            }
-            OperationKind::List => Call::Range(self.list()),
-            OperationKind::SerializableList => {
-                Call::Range(Range { serializable: true, ..self.list() })
-            }
-            OperationKind::Historic => Call::Range(self.historic()),
-            OperationKind::Put => Call::Put(self.put()),
-            OperationKind::Attach => Call::Put(self.attach()),
-            OperationKind::Delete => Call::DeleteRange(self.delete()),
-            OperationKind::DeleteSeveral => Call::DeleteRange(self.delete_several()),
-            OperationKind::Swap => {
-                let key = self.known_key();
-                txn(self.swap(key))
-            }
-            OperationKind::SwapLater => {
-                let key = self.pool.key(self.stream);
-                return Next::SwapAfter(Range { key, ..Range::default() });
-            }
-            OperationKind::Several => txn(self.several()),
-            OperationKind::Nested => txn(self.nested()),
-            OperationKind::Reading => txn(self.reading()),
-            OperationKind::Grant => self.grant(),
-            OperationKind::Revoke => self.revoke(),
-            OperationKind::KeepAlive => self.keep_alive(),
-            OperationKind::TimeToLive => self.time_to_live(),
-            OperationKind::Leases => Call::LeaseLeases,
+    fn any_read(&mut self) -> Call {
+        Call::Range(match self.stream.below(100) {
+            0..34 => self.get(),
+            34..46 => Range { serializable: true, ..self.get() },
+            46..62 => self.list(),
+            62..72 => Range { serializable: true, ..self.list() },
+            72..94 => self.historic(),
+            _ => return self.reading().into(),
         })
+    }
+
+    fn any_write(&mut self) -> Next {
+        Next::Call(match self.stream.below(100) {
+            0..48 => Call::Put(self.put()),
+            48..54 => Call::Put(self.attach()),
+            54..64 => Call::DeleteRange(self.delete()),
+            64..67 => Call::DeleteRange(self.delete_several()),
+            67..72 => {
+                let key = self.known_key();
+                self.swap(key).into()
+            }
+            72..83 => return Next::SwapAfter(self.pool.key(self.stream)),
+            83..96 => self.several().into(),
+            _ => self.nested().into(),
+        })
+    }
+
+    fn any_lease_call(&mut self) -> Call {
+        match self.stream.below(140) {
+            0..40 => Call::Put(self.attach()),
+            40..70 => self.grant(),
+            70..90 => self.revoke(),
+            90..110 => self.keep_alive(),
+            110..130 => self.time_to_live(),
+            _ => Call::LeaseLeases,
+        }
     }
 }

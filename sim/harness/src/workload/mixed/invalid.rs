@@ -2,7 +2,7 @@
 //! happens to allow it.
 
 use detsim_kernel::seed::Draw;
-use detsim_record::{Blob, Call, Compare, DeleteRange, Operator, Put, Range, Target};
+use detsim_record::{Blob, Call, Compare, DeleteRange, Put, Range, Target};
 use detsim_record::{Txn, TxnOp};
 
 use super::draft::Draft;
@@ -15,7 +15,7 @@ const TTL_TOO_LARGE_S: i64 = 9_000_000_001;
 
 impl Draft<'_> {
     /// A request that a server must refuse.
-    pub(super) fn invalid(&mut self) -> Call {
+    pub fn invalid(&mut self) -> Call {
         match self.stream.below(16) {
             0 => Call::Range(Range::default()),
             1 => Call::Put(Put { value: self.value(), ..Put::default() }),
@@ -35,18 +35,20 @@ impl Draft<'_> {
                 None => Call::LeaseRevoke { id: self.generator.lease() },
             },
             14 => Call::LeaseRevoke { id: self.generator.lease() },
-            _ => Call::Compact { revision: self.observed.newest() + 100_000, physical: false },
+            _ => Call::Compact { revision: self.observed.newest + 100_000, physical: false },
         }
     }
 
     /// A put with `ignore_value` or `ignore_lease` on a key that never exists.
     fn absent(&mut self) -> Call {
         let key = self.pool.absent_key();
-        let keeps_value = self.stream.below(2) == 0;
+        let keeps_value = self.stream.one_in(2);
         let value = if keeps_value { Blob::default() } else { self.value() };
-        let ignore_value = keeps_value;
-        let ignore_lease = !keeps_value;
-        Call::Put(Put { key, value, ignore_value, ignore_lease, ..Put::default() })
+        Call::Put(Put {
+            ignore_value: keeps_value,
+            ignore_lease: !keeps_value,
+            ..Put::new(key, value)
+        })
     }
 
     /// Puts a key twice.
@@ -78,16 +80,10 @@ impl Draft<'_> {
     }
 
     fn empty_key_in_txn(&mut self) -> Call {
-        if self.stream.below(2) == 0 {
+        if self.stream.one_in(2) {
             return self.in_a_branch(vec![TxnOp::Range(Range::default())]);
         }
-        let compare = Compare {
-            key: Blob::default(),
-            range_end: Blob::default(),
-            operator: Operator::Equal,
-            target: Target::Version(0),
-        };
-        Call::Txn(Box::new(Txn { compare: vec![compare], ..Txn::default() }))
+        Call::txn(vec![Compare::equal(Blob::default(), Target::Version(0))], vec![], vec![])
     }
 
     /// Refused only if its branch is taken.
@@ -108,9 +104,9 @@ impl Draft<'_> {
     /// Such a transaction, a third of the time within another.
     fn in_a_branch(&mut self, ops: Vec<TxnOp>) -> Call {
         let mut txn = self.around(ops);
-        if self.stream.below(3) == 0 {
+        if self.stream.one_in(3) {
             txn = Txn { success: vec![TxnOp::Txn(txn)], ..Txn::default() };
         }
-        Call::Txn(Box::new(txn))
+        txn.into()
     }
 }

@@ -16,18 +16,19 @@ mod txns;
 mod writes;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Percent, Rate, Size, Text, Words};
+use detsim_language::value::{Entry, Settings};
 use detsim_record::{
     Blob, Body, Call, MemberIndex, Operation, Outcome, Put, Range, SortOrder, SortTarget,
 };
-use detsim_spec::model::Refusal;
 
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
-use super::generator::{PADDING, ValueGenerator, prefix_end};
+use super::generator::{PADDING, ValueGenerator};
+use super::lease::is_missing;
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, is_refusal, is_repeatable, targets};
+use super::{Clients, Pace, Workload, choose_member, parameter, should_retry};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -35,87 +36,52 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "clients use all key-value and lease requests, with every option",
     parameters: &[
-        Parameter {
-            name: "clients",
-            kind: ValueType::Count,
-            default: "8",
-            meaning: "number of clients",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Rate,
-            default: "200/s",
-            meaning: "operations per second of all clients together",
-        },
-        Parameter {
-            name: "keys",
-            kind: ValueType::Count,
-            default: "16",
-            meaning: "number of keys",
-        },
+        parameter("clients", Count, "8", "number of clients"),
+        parameter("rate", Rate, "200/s", "operations per second of all clients together"),
+        parameter("keys", Count, "16", "number of keys"),
         ZIPF,
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "m",
-            meaning: "prefix of keys and values",
-        },
-        Parameter {
-            name: "writes",
-            kind: ValueType::Words(&["prefix", ANYWHERE]),
-            default: "prefix",
-            meaning: "whether the workload also overwrites and deletes keys outside its prefix",
-        },
-        Parameter {
-            name: "value",
-            kind: ValueType::Size,
-            default: "16",
-            meaning: "minimum value size in bytes",
-        },
+        parameter("prefix", Text, "m", "prefix of keys and values"),
+        parameter(
+            "writes",
+            Words(&["prefix", ANYWHERE]),
+            "prefix",
+            "whether the workload also overwrites and deletes keys outside its prefix",
+        ),
+        parameter("value", Size, "16", "minimum value size in bytes"),
         PADDING,
-        Parameter {
-            name: "reads",
-            kind: ValueType::Percent,
-            default: "45%",
-            meaning: "share of operations that read, a fifth of them at past revisions",
-        },
-        Parameter {
-            name: "leases",
-            kind: ValueType::Percent,
-            default: "6%",
-            meaning: "share of operations that grant, use, revoke, renew or inspect leases",
-        },
-        Parameter {
-            name: "compactions",
-            kind: ValueType::Percent,
-            default: "0.5%",
-            meaning: "share of operations that compact",
-        },
-        Parameter {
-            name: "deletes",
-            kind: ValueType::Percent,
-            default: "0%",
-            meaning: "share of operations that are deletes; ordinary writes may also delete keys",
-        },
-        Parameter {
-            name: "streams",
-            kind: ValueType::Percent,
-            default: "0%",
-            meaning: "share of range reads that are streamed (since 3.7)",
-        },
-        Parameter {
-            name: "invalid",
-            kind: ValueType::Percent,
-            default: "1%",
-            meaning: "share of deliberately invalid operations; all remaining operations write",
-        },
-        Parameter {
-            name: "avoid",
-            kind: ValueType::Words(avoid::WORDS),
-            default: "nothing",
-            meaning: "kinds of request that are never sent; on real etcd, those that trigger known \
+        parameter(
+            "reads",
+            Percent,
+            "45%",
+            "share of operations that read, a fifth of them at past revisions",
+        ),
+        parameter(
+            "leases",
+            Percent,
+            "6%",
+            "share of operations that grant, use, revoke, renew or inspect leases",
+        ),
+        parameter("compactions", Percent, "0.5%", "share of operations that compact"),
+        parameter(
+            "deletes",
+            Percent,
+            "0%",
+            "share of operations that are deletes; ordinary writes may also delete keys",
+        ),
+        parameter("streams", Percent, "0%", "share of range reads that are streamed (since 3.7)"),
+        parameter(
+            "invalid",
+            Percent,
+            "1%",
+            "share of deliberately invalid operations; all remaining operations write",
+        ),
+        parameter(
+            "avoid",
+            Words(avoid::WORDS),
+            "nothing",
+            "kinds of request that are never sent; on real etcd, those that trigger known \
                       bugs",
-        },
+        ),
     ],
 };
 
@@ -124,7 +90,7 @@ const ANYWHERE: &str = "anywhere";
 
 /// The limit on indistinguishable writes in flight. If their outcomes are unknown, the checker has
 /// to consider every order of them.
-const FACELESS_MAX: usize = 3;
+const ANONYMOUS_WRITES_MAX: usize = 3;
 /// Retries of a failed read.
 const REPEATS_MAX: u32 = 2;
 
@@ -146,13 +112,14 @@ pub struct Mixed {
     anonymous_writes: usize,
 }
 
+#[derive(Default)]
 struct Slot {
     generator: ValueGenerator,
     observed: Observed,
     /// The key to swap, after the read that is under way.
     swap: Option<Blob>,
     /// The outcome of its last write is unknown.
-    has_doubts: bool,
+    must_read_all: bool,
     /// The call to retry.
     again: Option<Call>,
     repeats: u32,
@@ -174,16 +141,10 @@ impl Mixed {
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot).padded(settings, clients),
             observed: Observed::of(own.clone()),
-            swap: None,
-            has_doubts: false,
-            again: None,
-            repeats: 0,
-            is_busy: false,
-            unopposed: None,
-            compacts_at: None,
+            ..Slot::default()
         };
         Mixed {
-            pool: Pool::new(prefix, number("keys")).chosen(settings),
+            pool: Pool::new(prefix, number("keys")).with_zipf(settings),
             value_bytes: number("value") as usize,
             pace: Pace::new(number("rate"), clients),
             shares: Shares {
@@ -204,7 +165,7 @@ impl Mixed {
 
     /// The slot's next request.
     fn next(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
-        let Slot { generator, observed, swap, has_doubts, again, .. } = &mut self.slots[slot];
+        let Slot { generator, observed, swap, must_read_all, again, .. } = &mut self.slots[slot];
         if let Some(call) = again.take() {
             return call;
         }
@@ -217,25 +178,22 @@ impl Mixed {
             value_bytes: self.value_bytes,
         };
         if let Some(key) = swap.take() {
-            let txn = if draft.stream.below(4) == 0 { draft.confirm(key) } else { draft.swap(key) };
-            return Call::Txn(Box::new(txn));
+            let txn = if draft.stream.one_in(4) { draft.confirm(key) } else { draft.swap(key) };
+            return txn.into();
         }
-        if std::mem::take(has_doubts) {
-            return Call::Range(draft.overview());
+        if std::mem::take(must_read_all) {
+            return Call::Range(self.pool.read_all());
         }
         let mut call = match draft.next(&self.shares) {
             Next::Call(call) => self.avoid.sanitize(call),
-            Next::SwapAfter(range) => {
-                *swap = Some(range.key.clone());
-                Call::Range(range)
-            }
+            Next::SwapAfter(key) => Call::Range(Range::get(swap.insert(key).clone())),
         };
         // Only an open-ended range leaves the prefix, and no transaction deletes one.
         if let Call::DeleteRange(delete) = &mut call
             && *delete.range_end.0 == [0]
         {
             delete.key = (&delete.key).max(&self.own).clone();
-            delete.range_end = prefix_end(&self.own);
+            delete.range_end = self.own.prefix_end();
         }
         if self.streams > 0
             && let Call::Range(range) = &mut call
@@ -244,14 +202,14 @@ impl Mixed {
             range.streamed =
                 draft.stream.below(10_000) < self.streams && self.avoid.may_stream(range);
         }
-        if is_faceless(&call) && self.anonymous_writes >= FACELESS_MAX {
+        if is_anonymous(&call) && self.anonymous_writes >= ANONYMOUS_WRITES_MAX {
             return Call::Put(draft.plain_put());
         }
         call
     }
 
     fn send(&mut self, slot: usize, member: MemberIndex, call: Call, clients: &mut dyn Clients) {
-        self.anonymous_writes += usize::from(is_faceless(&call));
+        self.anonymous_writes += usize::from(is_anonymous(&call));
         self.slots[slot].is_busy = true;
         clients.invoke(slot, member, call);
     }
@@ -267,7 +225,7 @@ impl Mixed {
         if let Some(member) = compacts_at.take() {
             return Some((
                 member,
-                self.avoid.sanitize(Call::Compact { revision: observed.newest(), physical: false }),
+                self.avoid.sanitize(Call::Compact { revision: observed.newest, physical: false }),
             ));
         }
         // The leader answers these without the log, and may not have applied what another member
@@ -282,7 +240,6 @@ impl Mixed {
 
     /// Keeps track of the leases that can be used.
     fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
-        let is_missing = |text: &str| Refusal::from_text(text) == Some(Refusal::LeaseNotFound);
         match (call, outcome) {
             (Call::LeaseGrant { id, .. }, Outcome::Ok(_) | Outcome::Unknown(_))
                 if !self.leases.contains(id) =>
@@ -292,10 +249,11 @@ impl Mixed {
             (Call::LeaseRevoke { id }, Outcome::Ok(_) | Outcome::Unknown(_)) => {
                 self.leases.retain(|held| held != id);
             }
-            (
-                Call::LeaseRevoke { id: lost } | Call::Put(Put { lease: lost, .. }),
-                Outcome::Fail(text),
-            ) if is_missing(text) => self.leases.retain(|held| held != lost),
+            (Call::LeaseRevoke { id: lost } | Call::Put(Put { lease: lost, .. }), _)
+                if is_missing(outcome) =>
+            {
+                self.leases.retain(|held| held != lost)
+            }
             (_, Outcome::Ok(reply)) => {
                 if let Body::LeaseKeepAlive { id, ttl_s: 0 } = reply.body {
                     self.leases.retain(|held| *held != id);
@@ -323,14 +281,15 @@ impl Workload for Mixed {
             return;
         }
         let call = self.next(slot, clients);
-        let member = targets(slot, clients);
+        let member = choose_member(slot, clients);
         self.slots[slot].unopposed = Some((member, call.clone()));
         self.send(slot, member, call, clients);
     }
 
     fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
         for slow in 0..self.slots.len() {
-            let is_free = |slot: &Slot| !slot.is_busy && !slot.has_doubts && slot.again.is_none();
+            let is_free =
+                |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.again.is_none();
             let Some(free) = self.slots.iter().position(is_free) else { return };
             let Some((_, held)) = self.slots[slow].unopposed.take_if(|it| it.0 == member) else {
                 continue;
@@ -345,9 +304,9 @@ impl Workload for Mixed {
                 value_bytes: self.value_bytes,
             };
             let call = self.avoid.sanitize(draft.conflicting(&held));
-            if !is_faceless(&call) || self.anonymous_writes < FACELESS_MAX {
+            if !is_anonymous(&call) || self.anonymous_writes < ANONYMOUS_WRITES_MAX {
                 let may_compact = self.shares.compactions > 0 && call.is_write();
-                *compacts_at = (may_compact && draft.stream.below(3) == 0).then_some(member);
+                *compacts_at = (may_compact && draft.stream.one_in(3)).then_some(member);
                 self.send(free, member, call, clients);
             }
         }
@@ -361,22 +320,21 @@ impl Workload for Mixed {
         clients: &mut dyn Clients,
     ) {
         let call = &operation.call;
-        self.anonymous_writes -= usize::from(is_faceless(call));
+        self.anonymous_writes -= usize::from(is_anonymous(call));
         self.note_leases(call, outcome);
         let state = &mut self.slots[slot];
         (state.is_busy, state.unopposed) = (false, None);
         state.observed.learn(call, outcome);
-        let is_ok = matches!(outcome, Outcome::Ok(_));
+        let is_ok = outcome.is_ok();
         if !is_ok {
             state.swap = None;
         }
-        let is_final = is_ok || matches!(outcome, Outcome::Fail(text) if is_refusal(text));
-        if !is_final && is_repeatable(call) && state.repeats < REPEATS_MAX {
+        if should_retry(call, outcome) && state.repeats < REPEATS_MAX {
             state.repeats += 1;
             state.again = Some(call.clone());
         } else {
             state.repeats = 0;
-            state.has_doubts = matches!(outcome, Outcome::Unknown(_));
+            state.must_read_all = matches!(outcome, Outcome::Unknown(_));
         }
         match self.follow_up(slot, operation, clients).filter(|_| is_ok) {
             Some((member, call)) => self.send(slot, member, call, clients),
@@ -386,7 +344,7 @@ impl Workload for Mixed {
 }
 
 /// Whether a write's effect cannot be attributed to it.
-fn is_faceless(call: &Call) -> bool {
+fn is_anonymous(call: &Call) -> bool {
     match call {
         Call::DeleteRange(_) | Call::LeaseRevoke { .. } => true,
         Call::Put(put) => put.ignore_value,

@@ -16,11 +16,13 @@ const BEHIND: u64 = 50;
 
 /// What a slot has seen.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Observed {
+pub struct Observed {
     /// What the keys that it remembers begin with.
     prefix: Blob,
-    newest: i64,
-    compacted: i64,
+    /// The newest revision in any response, or 0 before the first.
+    pub newest: i64,
+    /// The highest revision that is known to be compacted, or 0.
+    pub compacted: i64,
     kvs: BTreeMap<Blob, KeyValue>,
 }
 
@@ -28,16 +30,6 @@ impl Observed {
     /// A view of the keys with this prefix.
     pub fn of(prefix: Blob) -> Observed {
         Observed { prefix, ..Observed::default() }
-    }
-
-    /// The newest revision seen; 0 at first.
-    pub fn newest(&self) -> i64 {
-        self.newest
-    }
-
-    /// The highest revision that is known to be compacted; 0 at first.
-    pub fn compacted(&self) -> i64 {
-        self.compacted
     }
 
     /// A key as it was seen last.

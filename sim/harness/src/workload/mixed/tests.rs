@@ -307,7 +307,7 @@ fn failed_reads_are_retried_and_writes_are_not() {
     let mut repeated = 0;
     for pair in history.operations.windows(2) {
         let [before, after] = pair else { panic!("windows are of two") };
-        if crate::workload::is_repeatable(&before.call) {
+        if before.call.is_read() || matches!(before.call, Call::LeaseKeepAlive { .. }) {
             let is_over = matches!(before.outcome, Some(Outcome::Ok(_)));
             repeated += usize::from(!is_over && before.call == after.call);
         } else if matches!(before.outcome, Some(Outcome::Unknown(_))) {

@@ -50,42 +50,42 @@ impl Claims {
 
 impl Draft<'_> {
     /// Puts if the key is as it was seen, and reads it otherwise.
-    pub(super) fn swap(&mut self, key: Blob) -> Txn {
+    pub fn swap(&mut self, key: Blob) -> Txn {
         let compare = self.as_seen(key.clone());
-        let mut put = Put { key: key.clone(), value: self.value(), ..Put::default() };
-        put.prev_kv = self.stream.below(4) == 0;
-        if self.stream.below(16) == 0 {
+        let mut put = Put::new(key.clone(), self.value());
+        put.prev_kv = self.stream.one_in(4);
+        if self.stream.one_in(16) {
             put.lease = self.held_or_none();
         }
         Txn {
             compare: vec![compare],
             success: vec![TxnOp::Put(put)],
-            failure: vec![TxnOp::Range(Range { key, ..Range::default() })],
+            failure: vec![TxnOp::Range(Range::get(key))],
         }
     }
 
     /// Compares a key with what was seen, and reads it twice in either branch. Unless all that is
     /// atomic, a write in between makes the parts contradict each other.
-    pub(super) fn confirm(&mut self, key: Blob) -> Txn {
+    pub fn confirm(&mut self, key: Blob) -> Txn {
         let compare = vec![self.as_seen(key.clone())];
-        let reads = vec![TxnOp::Range(Range { key, ..Range::default() }); 2];
+        let reads = vec![TxnOp::Range(Range::get(key)); 2];
         Txn { compare, success: reads.clone(), failure: reads }
     }
 
     /// Several operations, half of the time under conditions.
-    pub(super) fn several(&mut self) -> Txn {
+    pub fn several(&mut self) -> Txn {
         self.txn(0, &mut Claims::default())
     }
 
     /// Several operations, including nested transactions.
-    pub(super) fn nested(&mut self) -> Txn {
+    pub fn nested(&mut self) -> Txn {
         let depth = 1 + self.stream.below(2);
         self.txn(depth, &mut Claims::default())
     }
 
     /// A read-only transaction, which is serializable if all of its ranges are.
-    pub(super) fn reading(&mut self) -> Txn {
-        let serializable = self.stream.below(2) == 0;
+    pub fn reading(&mut self) -> Txn {
+        let serializable = self.stream.one_in(2);
         let ranges = |draft: &mut Draft<'_>, most: u64| {
             let len = draft.stream.below(most + 1);
             let range = |_| {
@@ -118,7 +118,7 @@ impl Draft<'_> {
         let nested_at = if depth > 0 { self.stream.below(len) } else { len };
         let mut ops = Vec::new();
         for index in 0..len {
-            ops.push(if index == nested_at || depth > 0 && self.stream.below(6) == 0 {
+            ops.push(if index == nested_at || depth > 0 && self.stream.one_in(6) {
                 TxnOp::Txn(self.txn(depth - 1, claims))
             } else {
                 self.op(claims)

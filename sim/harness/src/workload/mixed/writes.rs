@@ -8,17 +8,17 @@ use super::draft::Draft;
 /// Leases that are held at a time, at most; another grant becomes a revoke.
 const LEASES_HELD_MAX: usize = 8;
 /// TTL bounds in seconds: longer than any run, so that no lease expires.
-pub(super) const TTL_S: (u64, u64) = (100_000, 200_000);
+pub const TTL_S: (u64, u64) = (100_000, 200_000);
 
 impl Draft<'_> {
     /// A put without any condition: it is never refused.
-    pub(super) fn plain_put(&mut self) -> Put {
-        let prev_kv = self.stream.below(4) == 0;
+    pub fn plain_put(&mut self) -> Put {
+        let prev_kv = self.stream.one_in(4);
         Put { key: self.pool.key(self.stream), value: self.value(), prev_kv, ..Put::default() }
     }
 
     /// Mostly a plain put; else one that keeps the value or the lease of a key that was seen.
-    pub(super) fn put(&mut self) -> Put {
+    pub fn put(&mut self) -> Put {
         let put = self.plain_put();
         let form = self.stream.below(20);
         if form > 3 {
@@ -35,46 +35,46 @@ impl Draft<'_> {
     }
 
     /// A put that attaches the key to a lease, if any is held.
-    pub(super) fn attach(&mut self) -> Put {
+    pub fn attach(&mut self) -> Put {
         Put { lease: self.held_or_none(), ..self.plain_put() }
     }
 
     /// Deletes one key, most often one that was seen.
-    pub(super) fn delete(&mut self) -> DeleteRange {
+    pub fn delete(&mut self) -> DeleteRange {
         let key = match self.stream.below(3) {
             0 => self.pool.key(self.stream),
             _ => self.known_key(),
         };
-        let prev_kv = self.stream.below(2) == 0;
+        let prev_kv = self.stream.one_in(2);
         DeleteRange { key, range_end: Blob::default(), prev_kv }
     }
 
     /// Deletes several keys: mostly a few, rarely all.
-    pub(super) fn delete_several(&mut self) -> DeleteRange {
+    pub fn delete_several(&mut self) -> DeleteRange {
         let (key, range_end) = match self.stream.below(16) {
             0 => self.pool.all(),
             1 => self.pool.span(self.stream),
             _ => self.pool.few(self.stream),
         };
-        DeleteRange { key, range_end, prev_kv: self.stream.below(2) == 0 }
+        DeleteRange { key, range_end, prev_kv: self.stream.one_in(2) }
     }
 
     /// Usually compacts a little behind the newest revision; sometimes at the newest, a compacted,
     /// or a future one.
-    pub(super) fn compact(&mut self) -> Call {
-        let newest = self.observed.newest();
+    pub fn compact(&mut self) -> Call {
+        let newest = self.observed.newest;
         let revision = match self.stream.below(100) {
             0..60 => newest - 10 - self.stream.below(90) as i64,
             60..76 => newest - self.stream.below(10) as i64,
             76..86 => newest,
-            86..94 => self.observed.compacted(),
+            86..94 => self.observed.compacted,
             _ => newest + 3 + self.stream.below(10) as i64,
         };
-        Call::Compact { revision: revision.max(0), physical: self.stream.below(4) == 0 }
+        Call::Compact { revision: revision.max(0), physical: self.stream.one_in(4) }
     }
 
     /// Grants a lease, or revokes one if there are many.
-    pub(super) fn grant(&mut self) -> Call {
+    pub fn grant(&mut self) -> Call {
         if self.leases.len() >= LEASES_HELD_MAX {
             return self.revoke();
         }
@@ -83,7 +83,7 @@ impl Draft<'_> {
     }
 
     /// Revokes a lease, or grants one if there is none.
-    pub(super) fn revoke(&mut self) -> Call {
+    pub fn revoke(&mut self) -> Call {
         match self.held() {
             Some(id) => Call::LeaseRevoke { id },
             None => self.grant(),
@@ -91,43 +91,42 @@ impl Draft<'_> {
     }
 
     /// Renews a lease, rarely one that does not exist.
-    pub(super) fn keep_alive(&mut self) -> Call {
+    pub fn keep_alive(&mut self) -> Call {
         Call::LeaseKeepAlive { id: self.held_or_unknown() }
     }
 
     /// Reads the TTL of a lease, rarely one that does not exist.
-    pub(super) fn time_to_live(&mut self) -> Call {
+    pub fn time_to_live(&mut self) -> Call {
         let id = self.held_or_unknown();
-        Call::LeaseTimeToLive { id, keys: self.stream.below(2) == 0 }
+        Call::LeaseTimeToLive { id, keys: self.stream.one_in(2) }
     }
 
     /// A random lease held by any slot.
-    pub(super) fn held(&mut self) -> Option<i64> {
+    pub fn held(&mut self) -> Option<i64> {
         let index = self.stream.below(self.leases.len().max(1) as u64);
         self.leases.get(index as usize).copied()
     }
 
-    pub(super) fn held_or_none(&mut self) -> i64 {
+    pub fn held_or_none(&mut self) -> i64 {
         self.held().unwrap_or(0)
     }
 
     fn held_or_unknown(&mut self) -> i64 {
-        let held = self.held();
-        match held {
+        match self.held() {
             Some(id) if self.stream.below(10) != 0 => id,
             _ => self.generator.lease(),
         }
     }
 
     /// A key that was seen, or any.
-    pub(super) fn known_key(&mut self) -> Blob {
+    pub fn known_key(&mut self) -> Blob {
         match self.observed.key(self.stream) {
             Some(key) => key.clone(),
             None => self.pool.key(self.stream),
         }
     }
 
-    pub(super) fn value(&mut self) -> Blob {
+    pub fn value(&mut self) -> Blob {
         self.generator.value(self.value_bytes)
     }
 }

@@ -7,12 +7,12 @@
 mod tests;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
-use detsim_record::{Blob, Call, Operation, Outcome, Put, Range, Txn, TxnOp};
+use detsim_language::value::ValueType::{Count, Percent, Rate, Text, Words};
+use detsim_language::value::{Entry, Settings};
+use detsim_record::{Blob, Call, Operation, Outcome, Put, Range, TxnOp};
 
-use super::generator::prefix_end;
-use super::seen::{Seen, get};
-use super::{Clients, Pace, Workload, targets};
+use super::seen::Seen;
+use super::{Clients, Pace, Workload, parameter, send};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -20,44 +20,24 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "clients add elements to sets and read whole sets",
     parameters: &[
-        Parameter {
-            name: "clients",
-            kind: ValueType::Count,
-            default: "5",
-            meaning: "number of clients",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Rate,
-            default: "60/s",
-            meaning: "requests per second of all clients together",
-        },
-        Parameter { name: "prefix", kind: ValueType::Text, default: "s", meaning: "key prefix" },
-        Parameter {
-            name: "elements",
-            kind: ValueType::Count,
-            default: "100",
-            meaning: "how many elements are added to a set before a new set is started",
-        },
-        Parameter {
-            name: "reads",
-            kind: ValueType::Percent,
-            default: "35%",
-            meaning: "share of operations that read",
-        },
-        Parameter {
-            name: "local",
-            kind: ValueType::Percent,
-            default: "10%",
-            meaning: "share of reads that are serializable",
-        },
-        Parameter {
-            name: "as",
-            kind: ValueType::Words(&["keys", "list"]),
-            default: "keys,list",
-            meaning: "how a set is stored: one key per element, or one key with a list; sets \
+        parameter("clients", Count, "5", "number of clients"),
+        parameter("rate", Rate, "60/s", "requests per second of all clients together"),
+        parameter("prefix", Text, "s", "key prefix"),
+        parameter(
+            "elements",
+            Count,
+            "100",
+            "how many elements are added to a set before a new set is started",
+        ),
+        parameter("reads", Percent, "35%", "share of operations that read"),
+        parameter("local", Percent, "10%", "share of reads that are serializable"),
+        parameter(
+            "as",
+            Words(&["keys", "list"]),
+            "keys,list",
+            "how a set is stored: one key per element, or one key with a list; sets \
                       alternate between the listed forms",
-        },
+        ),
     ],
 };
 
@@ -67,17 +47,6 @@ enum Form {
     Keys,
     List,
 }
-
-/// Which set is read.
-#[derive(Clone, Copy, Debug)]
-enum SetRead {
-    InUse,
-    Full,
-    Everything,
-}
-
-const SET_READS: [(u64, SetRead); 3] =
-    [(70, SetRead::InUse), (27, SetRead::Full), (3, SetRead::Everything)];
 
 #[derive(Default)]
 struct Slot {
@@ -136,23 +105,17 @@ impl Sets {
         let stream = clients.stream(slot);
         let serializable = stream.chance_per_10k(self.local_per_10k);
         let in_use = self.elements / self.capacity;
-        let set = match stream.weigh(&SET_READS) {
-            SetRead::Everything => {
-                let key = Blob::text(&self.prefix);
-                let range_end = prefix_end(&key);
-                return Call::Range(Range { key, range_end, serializable, ..Range::default() });
-            }
-            SetRead::Full if in_use > 0 => stream.below(in_use),
-            _ => in_use,
+        let read = |set| match self.form(set) {
+            Form::List => Range::get(self.name(set)),
+            Form::Keys => Range::with_prefix(&self.name(set)),
         };
-        let key = self.name(set);
-        match self.form(set) {
-            Form::List => Call::Range(get(&key, serializable)),
-            Form::Keys => {
-                let range_end = prefix_end(&key);
-                Call::Range(Range { key, range_end, serializable, ..Range::default() })
-            }
-        }
+        let range = match stream.below(100) {
+            // A set that is already full.
+            70..97 if in_use > 0 => read(stream.below(in_use)),
+            0..97 => read(in_use),
+            _ => Range::with_prefix(&Blob::text(&self.prefix)),
+        };
+        Call::Range(Range { serializable, ..range })
     }
 
     /// Adds the next element, or reads the list that it is to be added to.
@@ -166,11 +129,11 @@ impl Sets {
                 let mut key = name.0.to_vec();
                 key.extend_from_slice(element.to_string().as_bytes());
                 let value = Blob::text(&element.to_string());
-                Call::Put(Put { key: Blob(key.into()), value, ..Put::default() })
+                Call::Put(Put::new(Blob(key.into()), value))
             }
             Form::List => {
                 self.slots[slot].under_way = Some((name.clone(), element));
-                Call::Range(get(&name, false))
+                Call::Range(Range::get(name))
             }
         }
     }
@@ -190,8 +153,7 @@ impl Workload for Sets {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let is_read = clients.stream(slot).chance_per_10k(self.reads_per_10k);
         let call = if is_read { self.read(slot, clients) } else { self.add(slot) };
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(
@@ -207,13 +169,9 @@ impl Workload for Sets {
             && let Outcome::Ok(_) = outcome
         {
             let value = seen.extended(&key, &[element]);
-            let call = Call::Txn(Box::new(Txn {
-                compare: vec![seen.guard(&key)],
-                success: vec![TxnOp::Put(Put { key, value, ..Put::default() })],
-                failure: Vec::new(),
-            }));
-            let member = targets(slot, clients);
-            return clients.invoke(slot, member, call);
+            let call =
+                Call::txn(vec![seen.guard(&key)], vec![TxnOp::Put(Put::new(key, value))], vec![]);
+            return send(slot, call, clients);
         }
         self.pace.rest(slot, clients);
     }

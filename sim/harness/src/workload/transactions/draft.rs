@@ -8,7 +8,7 @@ use super::{Form, Micro, Written};
 use crate::workload::seen::{Seen, get};
 
 /// A transaction's first request.
-pub(super) enum Step {
+pub enum Step {
     /// The whole transaction.
     Last(Call),
     /// The read phase, followed by `Draft::guarded`.
@@ -16,7 +16,7 @@ pub(super) enum Step {
 }
 
 /// A slot's request builder.
-pub(super) struct Draft<'a> {
+pub struct Draft<'a> {
     pub written: Written,
     pub prefix: &'a str,
     pub seen: &'a Seen,
@@ -27,14 +27,15 @@ impl Draft<'_> {
     pub fn first(&self, micros: &[Micro], form: Form, serializable: bool) -> Step {
         let is_read_only = micros.iter().all(|micro| matches!(micro, Micro::Read(_)));
         match (micros, form, self.written) {
-            (micros, ..) if is_read_only => Step::Last(read(micros, serializable)),
-            (_, Form::TwoPhase, _) => Step::Read(read(&reads_of_all(micros), false)),
+            (micros, ..) if is_read_only => {
+                Step::Last(read(micros.iter().map(Micro::key), serializable))
+            }
+            (_, Form::TwoPhase, _) => Step::Read(read(keys(micros).iter(), false)),
             ([Micro::Write(key, numbers)], Form::Native, Written::Registers) => {
                 Step::Last(Call::Put(self.put(key, numbers)))
             }
             (_, Form::Native, Written::Registers) => {
-                let success = self.ops(micros);
-                Step::Last(Call::Txn(Box::new(Txn { success, ..Txn::default() })))
+                Step::Last(Call::txn(vec![], self.ops(micros), vec![]))
             }
             (_, Form::Native, Written::Lists) => Step::Last(self.guarded(micros)),
         }
@@ -66,29 +67,19 @@ impl Draft<'_> {
                 Blob::text(&format!("{}-{number}", self.prefix))
             }
         };
-        Put { key: key.clone(), value, ..Put::default() }
+        Put::new(key.clone(), value)
     }
 }
 
 fn keys(micros: &[Micro]) -> BTreeSet<Blob> {
-    let key = |micro: &Micro| match micro {
-        Micro::Read(key) | Micro::Write(key, _) => key.clone(),
-    };
-    micros.iter().map(key).collect()
+    micros.iter().map(|micro| micro.key().clone()).collect()
 }
 
-fn reads_of_all(micros: &[Micro]) -> Vec<Micro> {
-    keys(micros).into_iter().map(Micro::Read).collect()
-}
-
-/// Reads, all at one revision.
-fn read(micros: &[Micro], serializable: bool) -> Call {
-    let range = |micro: &Micro| match micro {
-        Micro::Read(key) | Micro::Write(key, _) => get(key, serializable),
-    };
-    if let [micro] = micros {
-        return Call::Range(range(micro));
+/// Reads keys at one revision: a single key with a get, and several with a transaction.
+fn read<'a>(keys: impl Iterator<Item = &'a Blob>, serializable: bool) -> Call {
+    let ranges = Vec::from_iter(keys.map(|key| get(key, serializable)));
+    match &ranges[..] {
+        [only] => Call::Range(only.clone()),
+        _ => Call::txn(vec![], ranges.into_iter().map(TxnOp::Range).collect(), vec![]),
     }
-    let success = micros.iter().map(|micro| TxnOp::Range(range(micro))).collect();
-    Call::Txn(Box::new(Txn { success, ..Txn::default() }))
 }

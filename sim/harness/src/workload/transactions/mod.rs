@@ -10,49 +10,27 @@ mod draft;
 mod tests;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Percent, Rate, Text, Words};
+use detsim_language::value::{Entry, Parameter, Settings};
 use detsim_record::{Blob, Operation, Outcome};
 
 use self::draft::{Draft, Step};
 use super::seen::Seen;
-use super::{Clients, Pace, Workload, targets};
+use super::{Clients, Pace, Workload, parameter, send};
 
-const CLIENTS: Parameter = Parameter {
-    name: "clients",
-    kind: ValueType::Count,
-    default: "6",
-    meaning: "number of clients",
-};
-const RATE: Parameter = Parameter {
-    name: "rate",
-    kind: ValueType::Rate,
-    default: "100/s",
-    meaning: "requests per second of all clients together",
-};
-const KEYS: Parameter = Parameter {
-    name: "keys",
-    kind: ValueType::Count,
-    default: "3",
-    meaning: "how many keys are in use at a time",
-};
-const OPS: Parameter = Parameter {
-    name: "ops",
-    kind: ValueType::Count,
-    default: "4",
-    meaning: "maximum reads and writes per transaction",
-};
-const FORMS: Parameter = Parameter {
-    name: "forms",
-    kind: ValueType::Words(&["two-phase", "native"]),
-    default: "two-phase,native",
-    meaning: "how transactions are done",
-};
-const LOCAL: Parameter = Parameter {
-    name: "local",
-    kind: ValueType::Percent,
-    default: "10%",
-    meaning: "share of read-only transactions that are serializable",
-};
+const CLIENTS: Parameter = parameter("clients", Count, "6", "number of clients");
+const RATE: Parameter =
+    parameter("rate", Rate, "100/s", "requests per second of all clients together");
+const KEYS: Parameter = parameter("keys", Count, "3", "how many keys are in use at a time");
+const OPS: Parameter = parameter("ops", Count, "4", "maximum reads and writes per transaction");
+const FORMS: Parameter = parameter(
+    "forms",
+    Words(&["two-phase", "native"]),
+    "two-phase,native",
+    "how transactions are done",
+);
+const LOCAL: Parameter =
+    parameter("local", Percent, "10%", "share of read-only transactions that are serializable");
 
 /// The parameters of `append`.
 pub const APPEND: Entry = Entry {
@@ -63,16 +41,11 @@ pub const APPEND: Entry = Entry {
         CLIENTS,
         RATE,
         KEYS,
-        Parameter { name: "prefix", kind: ValueType::Text, default: "a", meaning: "key prefix" },
+        parameter("prefix", Text, "a", "key prefix"),
         OPS,
         FORMS,
         LOCAL,
-        Parameter {
-            name: "appends",
-            kind: ValueType::Count,
-            default: "32",
-            meaning: "append attempts on a key before a new key replaces it",
-        },
+        parameter("appends", Count, "32", "append attempts on a key before a new key replaces it"),
     ],
 };
 
@@ -85,12 +58,7 @@ pub const WR: Entry = Entry {
         CLIENTS,
         RATE,
         KEYS,
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "t",
-            meaning: "prefix of keys and values",
-        },
+        parameter("prefix", Text, "t", "prefix of keys and values"),
         OPS,
         FORMS,
         LOCAL,
@@ -119,6 +87,13 @@ enum Micro {
     Write(Blob, Vec<u64>),
 }
 
+impl Micro {
+    fn key(&self) -> &Blob {
+        let (Micro::Read(key) | Micro::Write(key, _)) = self;
+        key
+    }
+}
+
 /// A key in use.
 #[derive(Clone, Copy, Debug)]
 struct Active {
@@ -126,6 +101,7 @@ struct Active {
     writes: u64,
 }
 
+#[derive(Default)]
 struct Slot {
     written: u64,
     seen: Seen,
@@ -178,9 +154,7 @@ impl Transactions {
             writes_per_key: 0,
             active: (0..keys).map(|number| Active { number, writes: 0 }).collect(),
             next_key: keys,
-            slots: (0..clients)
-                .map(|_| Slot { written: 0, seen: Seen::default(), under_way: None })
-                .collect(),
+            slots: (0..clients).map(|_| Slot::default()).collect(),
         }
     }
 
@@ -245,8 +219,7 @@ impl Workload for Transactions {
                 call
             }
         };
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(
@@ -263,8 +236,7 @@ impl Workload for Transactions {
         {
             let draft = Draft { written: self.written, prefix: &self.prefix, seen };
             let call = draft.guarded(&micros);
-            let member = targets(slot, clients);
-            return clients.invoke(slot, member, call);
+            return send(slot, call, clients);
         }
         self.pace.rest(slot, clients);
     }

@@ -11,8 +11,9 @@ const AT_ONCE: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(20)
 
 /// A slot that compacts.
 #[derive(Debug)]
-pub(super) struct Compactor {
-    every: (Duration, Duration),
+pub struct Compactor {
+    /// The bounds of the delay between two compactions.
+    pub every: (Duration, Duration),
     /// The keys that it counts to learn the revision.
     keys: (Blob, Blob),
     newest: Option<i64>,
@@ -23,11 +24,6 @@ impl Compactor {
     /// A compactor that waits `every` between compactions.
     pub fn new(every: (Duration, Duration), keys: (Blob, Blob)) -> Compactor {
         Compactor { every, keys, newest: None, compacted: 0 }
-    }
-
-    /// The bounds of the delay between compactions.
-    pub fn every(&self) -> (Duration, Duration) {
-        self.every
     }
 
     /// The next request.
@@ -43,7 +39,7 @@ impl Compactor {
             _ => newest - 20 - stream.below(180) as i64,
         };
         // Revision 0 is left to `mixed`, which can avoid what it does to etcd.
-        Call::Compact { revision: revision.max(1), physical: stream.below(4) == 0 }
+        Call::Compact { revision: revision.max(1), physical: stream.one_in(4) }
     }
 
     /// Processes an outcome. Returns the bounds of the delay before the next request.

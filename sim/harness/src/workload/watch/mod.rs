@@ -10,7 +10,8 @@ mod writer;
 use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::ValueType::{Count, Percent, Rate, Size, Span, Text, Words};
+use detsim_language::value::{Entry, Settings};
 use detsim_record::{Operation, Outcome, WatchMessage};
 
 use self::compactor::Compactor;
@@ -18,7 +19,7 @@ use self::watcher::{Watcher, WatcherConfig};
 use self::writer::Writer;
 use super::generator::{PADDING, ValueGenerator};
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, targets, wake_within};
+use super::{Clients, Pace, Workload, parameter, send, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -26,112 +27,72 @@ pub const ENTRY: Entry = Entry {
     needs: &[],
     meaning: "clients write keys, others watch them from past, present and future revisions",
     parameters: &[
-        Parameter {
-            name: "writers",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "clients that write",
-        },
-        Parameter {
-            name: "watchers",
-            kind: ValueType::Count,
-            default: "4",
-            meaning: "number of watching clients; each has one watch open at a time",
-        },
-        Parameter {
-            name: "rate",
-            kind: ValueType::Rate,
-            default: "100/s",
-            meaning: "writes per second of all writers together",
-        },
-        Parameter {
-            name: "keys",
-            kind: ValueType::Count,
-            default: "16",
-            meaning: "number of keys",
-        },
+        parameter("writers", Count, "4", "clients that write"),
+        parameter(
+            "watchers",
+            Count,
+            "4",
+            "number of watching clients; each has one watch open at a time",
+        ),
+        parameter("rate", Rate, "100/s", "writes per second of all writers together"),
+        parameter("keys", Count, "16", "number of keys"),
         ZIPF,
-        Parameter {
-            name: "prefix",
-            kind: ValueType::Text,
-            default: "w",
-            meaning: "prefix of keys and values",
-        },
-        Parameter {
-            name: "large",
-            kind: ValueType::Size,
-            default: "8KB",
-            meaning: "size of large values; one write in sixteen is large",
-        },
+        parameter("prefix", Text, "w", "prefix of keys and values"),
+        parameter("large", Size, "8KB", "size of large values; one write in sixteen is large"),
         PADDING,
-        Parameter {
-            name: "open",
-            kind: ValueType::Span,
-            default: "200ms..3s",
-            meaning: "how long a watch stays open; one watch in eight stays open four times as \
+        parameter(
+            "open",
+            Span,
+            "200ms..3s",
+            "how long a watch stays open; one watch in eight stays open four times as \
                       long",
-        },
-        Parameter {
-            name: "slow",
-            kind: ValueType::Size,
-            default: "16KB",
-            meaning: "bytes per second that a slow watcher reads; one watch in six is slow",
-        },
-        Parameter {
-            name: "whole",
-            kind: ValueType::Percent,
-            default: "5%",
-            meaning: "share of new watches that start at the first revision",
-        },
-        Parameter {
-            name: "invalid",
-            kind: ValueType::Percent,
-            default: "1%",
-            meaning: "share of deliberately invalid watches",
-        },
-        Parameter {
-            name: "shared",
-            kind: ValueType::Percent,
-            default: "30%",
-            meaning: "share of fast watches that are multiplexed, on two streams per member",
-        },
-        Parameter {
-            name: "slow-shared",
-            kind: ValueType::Percent,
-            default: "0%",
-            meaning: "share of slow watches that are multiplexed on one stream per member",
-        },
-        Parameter {
-            name: "slow-beside",
-            kind: ValueType::Percent,
-            default: "0%",
-            meaning: "share of slow watches that share a stream with fast ones, among those not \
+        ),
+        parameter(
+            "slow",
+            Size,
+            "16KB",
+            "bytes per second that a slow watcher reads; one watch in six is slow",
+        ),
+        parameter("whole", Percent, "5%", "share of new watches that start at the first revision"),
+        parameter("invalid", Percent, "1%", "share of deliberately invalid watches"),
+        parameter(
+            "shared",
+            Percent,
+            "30%",
+            "share of fast watches that are multiplexed, on two streams per member",
+        ),
+        parameter(
+            "slow-shared",
+            Percent,
+            "0%",
+            "share of slow watches that are multiplexed on one stream per member",
+        ),
+        parameter(
+            "slow-beside",
+            Percent,
+            "0%",
+            "share of slow watches that share a stream with fast ones, among those not \
                       chosen by `slow-shared`",
-        },
-        Parameter {
-            name: "require-leader",
-            kind: ValueType::Percent,
-            default: "0%",
-            meaning: "share of watches that require a leader (`hasleader`)",
-        },
-        Parameter {
-            name: "compact",
-            kind: ValueType::Span,
-            default: "",
-            meaning: "interval at which an extra client compacts; no compaction if unset",
-        },
-        Parameter {
-            name: "avoid",
-            kind: ValueType::Words(&[
-                "nothing",
-                "previous",
-                "progress-requests",
-                "negative-revision",
-            ]),
-            default: "nothing",
-            meaning: "watch features that are never used; on real etcd, those that trigger known \
+        ),
+        parameter(
+            "require-leader",
+            Percent,
+            "0%",
+            "share of watches that require a leader (`hasleader`)",
+        ),
+        parameter(
+            "compact",
+            Span,
+            "",
+            "interval at which an extra client compacts; no compaction if unset",
+        ),
+        parameter(
+            "avoid",
+            Words(&["nothing", "previous", "progress-requests", "negative-revision"]),
+            "nothing",
+            "watch features that are never used; on real etcd, those that trigger known \
                       bugs",
-        },
+        ),
     ],
 };
 
@@ -164,12 +125,14 @@ impl WatchWorkload {
         let prefix = settings.text("prefix").expect("every parameter is set");
         let avoids = |what| settings.words("avoid").iter().any(|word| word == what);
         let writers = number("writers") as usize;
-        let large = number("large") as usize;
-        let pool = Pool::new(prefix, number("keys")).chosen(settings);
+        let large_bytes = number("large") as usize;
+        let pool = Pool::new(prefix, number("keys")).with_zipf(settings);
         let values = |slot| ValueGenerator::new(prefix, slot).padded(settings, writers);
         WatchWorkload {
             pace: Pace::new(number("rate"), writers),
-            writers: (0..writers).map(|slot| Writer::new(values(slot), large)).collect(),
+            writers: (0..writers)
+                .map(|slot| Writer { generator: values(slot), large_bytes })
+                .collect(),
             watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
             config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),
@@ -210,7 +173,7 @@ impl Workload for WatchWorkload {
             match self.role(slot) {
                 Role::Writer(_) => self.pace.rest(slot, clients),
                 Role::Watcher(_) => wake_within(slot, BETWEEN, clients),
-                Role::Compactor(compactor) => wake_within(slot, compactor.every(), clients),
+                Role::Compactor(compactor) => wake_within(slot, compactor.every, clients),
             }
         }
     }
@@ -221,19 +184,18 @@ impl Workload for WatchWorkload {
         let call = match self.role(slot) {
             Role::Writer(writer) => writer.call(&pool, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(clients.stream(slot)),
-            Role::Watcher(watcher) if watcher.is_open() => {
+            Role::Watcher(watcher) if watcher.is_open => {
                 clients.close(slot);
                 return;
             }
             Role::Watcher(watcher) => {
                 let call = watcher.call(&pool, &config, clients.stream(slot));
-                let long = if clients.stream(slot).below(8) == 0 { 4 } else { 1 };
+                let long = if clients.stream(slot).one_in(8) { 4 } else { 1 };
                 wake_within(slot, (config.open.0 * long, config.open.1 * long), clients);
                 call
             }
         };
-        let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        send(slot, call, clients);
     }
 
     fn completed(
@@ -246,7 +208,7 @@ impl Workload for WatchWorkload {
         match self.role(slot) {
             Role::Writer(_) => self.pace.rest(slot, clients),
             Role::Watcher(watcher) => {
-                let is_ok = matches!(outcome, Outcome::Ok(_));
+                let is_ok = outcome.is_ok();
                 watcher.ended(is_ok);
                 wake_within(slot, if is_ok { BETWEEN } else { AFTER_FAILURE }, clients);
             }

@@ -22,7 +22,7 @@ const SLOW_STREAM: u32 = SHARED_STREAMS as u32 + 1;
 
 /// Settings shared by all watchers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WatcherConfig {
+pub struct WatcherConfig {
     /// How long a watch is open.
     pub open: (Duration, Duration),
     /// The read rate of a slow watch, in bytes per second.
@@ -73,8 +73,8 @@ fn starts(whole_percent: u64) -> [(u64, Start); 4] {
 
 /// A slot that watches.
 #[derive(Debug, Default)]
-pub(super) struct Watcher {
-    is_open: bool,
+pub struct Watcher {
+    pub is_open: bool,
     /// The newest revision seen.
     newest: i64,
     /// The last watch request.
@@ -90,11 +90,6 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Whether a watch is open.
-    pub fn is_open(&self) -> bool {
-        self.is_open
-    }
-
     /// The next watch.
     pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
         let watch = self.next(pool, config, stream);
@@ -156,7 +151,7 @@ impl Watcher {
             }
             Start::Beginning => 1,
         };
-        Watch { start_revision, ..dressed(pool, config, stream) }
+        Watch { start_revision, ..random_watch(pool, config, stream) }
     }
 
     fn resumed(&self) -> Watch {
@@ -166,14 +161,14 @@ impl Watcher {
 }
 
 /// A watch with random keys and options, and no start revision.
-fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
+fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
     let (key, range_end) = match stream.below(10) {
         0..3 => (pool.key(stream), Blob::default()),
-        3 => (Blob::text("\0"), Blob::text("\0")),
+        3 => (Blob::UNBOUNDED, Blob::UNBOUNDED),
         4..7 => pool.all(),
         _ => valid_span(pool, stream),
     };
-    let mut one_in = |n: u64| stream.below(n) == 0;
+    let mut one_in = |n: u64| stream.one_in(n);
     let progress_notify = one_in(3);
     let prev_kv = one_in(2);
     let fragment = one_in(4);
@@ -212,7 +207,7 @@ fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
 /// A random range that is valid for a watch: never empty.
 fn valid_span(pool: &Pool, stream: &mut Stream) -> (Blob, Blob) {
     let (key, range_end) = pool.span(stream);
-    let is_empty = range_end <= key && range_end != Blob::text("\0");
+    let is_empty = range_end <= key && range_end != Blob::UNBOUNDED;
     if is_empty && !range_end.is_empty() {
         return if key == range_end { (key, Blob::default()) } else { (range_end, key) };
     }
@@ -222,8 +217,9 @@ fn valid_span(pool: &Pool, stream: &mut Stream) -> (Blob, Blob) {
 /// A watch that the server must cancel on creation.
 fn invalid(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
     let (start, end) = pool.all();
-    match stream.below(2) == 0 || config.avoids_negative_revision {
-        true => Watch { key: end, range_end: start, ..Watch::default() },
-        false => Watch { key: start, range_end: end, start_revision: -1, ..Watch::default() },
+    if stream.one_in(2) || config.avoids_negative_revision {
+        Watch { key: end, range_end: start, ..Watch::default() }
+    } else {
+        Watch { key: start, range_end: end, start_revision: -1, ..Watch::default() }
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Applied, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState, Reply,
-    RunRecord, Time, WatchMessage,
+    ResourceSample, RunRecord, Time, WatchMessage,
 };
 
 /// A record with the facts derived from it.
 pub struct Evidence<'a> {
     /// The record.
-    pub run: &'a RunRecord,
+    pub record: &'a RunRecord,
     /// Sorted by start time.
     pub leaderships: Vec<Leadership>,
     committed: BTreeMap<OpId, Time>,
@@ -22,17 +22,17 @@ impl<'a> Evidence<'a> {
         let committed = run.internals.committed.iter();
         let committed = committed.filter_map(|entry| Some((entry.op?, entry.at)));
         let leaderships = run.history.facts().leaderships(run.raft_states());
-        Evidence { run, leaderships, committed: committed.collect() }
+        Evidence { record: run, leaderships, committed: committed.collect() }
     }
 
     /// What happened to the hosts.
     pub fn facts(&self) -> &'a Facts {
-        self.run.history.facts()
+        self.record.history.facts()
     }
 
     /// The operations of clients.
     pub fn operations(&self) -> impl Iterator<Item = &'a Operation> + use<'a> {
-        self.run.history.operations.iter()
+        self.record.history.operations.iter()
     }
 
     /// When the first matching operation was invoked.
@@ -42,9 +42,8 @@ impl<'a> Evidence<'a> {
 
     /// When the first matching successful operation was invoked.
     pub fn success(&self, mut predicate: impl FnMut(&Operation, &Reply) -> bool) -> Option<Time> {
-        self.invocation(|operation| match &operation.outcome {
-            Some(Outcome::Ok(reply)) => predicate(operation, reply),
-            _ => false,
+        self.invocation(|operation| {
+            operation.reply().is_some_and(|reply| predicate(operation, reply))
         })
     }
 
@@ -60,12 +59,17 @@ impl<'a> Evidence<'a> {
 
     /// When a client got the first matching watch message.
     pub fn watch_message(&self, predicate: fn(&WatchMessage) -> bool) -> Option<Time> {
-        Some(self.run.history.watched.iter().find(|watched| predicate(&watched.message))?.at)
+        Some(self.record.history.watched.iter().find(|watched| predicate(&watched.message))?.at)
+    }
+
+    /// When the first matching sample of a member's counters was taken.
+    pub fn sample(&self, predicate: fn(&ResourceSample) -> bool) -> Option<Time> {
+        Some(self.record.internals.measured.iter().find(|sample| predicate(sample))?.at)
     }
 
     /// When the first matching entry was committed.
     pub fn commit(&self, predicate: impl Fn(&Committed) -> bool) -> Option<Time> {
-        Some(self.run.internals.committed.iter().find(|entry| predicate(entry))?.at)
+        Some(self.record.internals.committed.iter().find(|entry| predicate(entry))?.at)
     }
 
     /// The first matching change from one leader to the next.
@@ -85,7 +89,7 @@ impl<'a> Evidence<'a> {
 
     /// The first matching change of a member's raft state, within one incarnation.
     pub fn raft_step(&self, predicate: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
-        pairs(self.run.raft_states(), |state| state.member)
+        pairs(self.record.raft_states(), |state| state.member)
             .find(|(before, after)| {
                 before.incarnation == after.incarnation && predicate(before, after)
             })
@@ -94,13 +98,13 @@ impl<'a> Evidence<'a> {
 
     /// The last raft state before a restart, and the first one after it.
     pub fn restarts(&self) -> impl Iterator<Item = (&'a RaftState, &'a RaftState)> + use<'a> {
-        pairs(&self.run.internals.raft, |state| state.member)
+        pairs(&self.record.internals.raft, |state| state.member)
             .filter(|(before, after)| before.incarnation < after.incarnation)
     }
 
     /// The first matching pair of consecutive `Applied` records of a member.
     pub fn application(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
-        pairs(&self.run.internals.applied, |applied| applied.member)
+        pairs(&self.record.internals.applied, |applied| applied.member)
             .find(|(before, after)| predicate(before, after))
             .map(|(_, after)| after.at)
     }

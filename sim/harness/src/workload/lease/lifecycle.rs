@@ -9,20 +9,20 @@ use crate::workload::pool::Pool;
 
 /// How long a slot waits before a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pause {
+pub enum Pause {
     /// The pause between operations.
     Short,
     /// About a third of the time to live.
     Third,
     /// About the time to live, so that the step races with expiry.
-    Brink,
+    NearExpiry,
     /// Until the lease should have expired, or a little longer.
-    Over,
+    PastExpiry,
 }
 
 /// A step's action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Act {
+pub enum Act {
     /// Grants the lease.
     Grant {
         ttl_s: i64,
@@ -57,7 +57,7 @@ pub(super) enum Act {
 
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub struct Step {
     /// The delay before the action.
     pub pause: Pause,
     /// The action.
@@ -65,31 +65,31 @@ pub(super) struct Step {
 }
 
 /// Draws the steps of a lifecycle, and the steps that follow its end.
-pub(super) fn draw(
+pub fn draw(
     ttl_s: (u64, u64),
     renewals: u64,
     keys: &Pool,
     stream: &mut Stream,
 ) -> (VecDeque<Step>, VecDeque<Step>) {
-    let mut life = Life { steps: VecDeque::new(), keys, ttl_s, stream };
-    let has_second = life.begin();
-    for _ in 0..life.stream.below(renewals + 1) {
-        life.renew();
+    let mut lifecycle = Lifecycle { steps: VecDeque::new(), keys, ttl_s, stream };
+    let has_second = lifecycle.begin();
+    for _ in 0..lifecycle.stream.below(renewals + 1) {
+        lifecycle.renew();
     }
-    let pause = life.end();
-    let steps = std::mem::take(&mut life.steps);
-    life.look_back(pause, has_second);
-    (steps, life.steps)
+    let pause = lifecycle.end();
+    let steps = std::mem::take(&mut lifecycle.steps);
+    lifecycle.inspect_remains(pause, has_second);
+    (steps, lifecycle.steps)
 }
 
-struct Life<'a> {
+struct Lifecycle<'a> {
     steps: VecDeque<Step>,
     keys: &'a Pool,
     ttl_s: (u64, u64),
     stream: &'a mut Stream,
 }
 
-impl Life<'_> {
+impl Lifecycle<'_> {
     fn then(&mut self, act: Act) {
         self.steps.push_back(Step { pause: Pause::Short, act });
     }
@@ -98,39 +98,29 @@ impl Life<'_> {
         self.steps.push_back(Step { pause, act });
     }
 
-    fn one_in(&mut self, n: u64) -> bool {
-        self.stream.below(n) == 0
-    }
-
     /// The lower of two random TTLs, for more lifecycles per run; sometimes below the minimum.
     fn ttl_s(&mut self) -> i64 {
         let (low, high) = self.ttl_s;
         let shorter = self.stream.within(low..=high).min(self.stream.within(low..=high));
-        let is_too_short = self.one_in(12);
+        let is_too_short = self.stream.one_in(12);
         if is_too_short { self.stream.below(2) as i64 } else { shorter as i64 }
     }
 
     /// Grants and attaches. Returns whether there is a second lease.
     fn begin(&mut self) -> bool {
         let ttl_s = self.ttl_s();
-        let is_automatic = self.one_in(5);
+        let is_automatic = self.stream.one_in(5);
         self.then(Act::Grant { ttl_s, is_automatic });
-        if self.one_in(16) {
+        if self.stream.one_in(16) {
             self.then(Act::GrantAgain);
         }
-        let has_second = self.one_in(3);
+        let has_second = self.stream.one_in(3);
         if has_second {
             let ttl_s = self.ttl_s();
             self.then(Act::GrantSecond { ttl_s });
         }
-        let mut keys: Vec<Blob> = Vec::new();
-        for _ in 0..1 + self.stream.below(self.keys.keys()) {
-            let key = self.keys.key(self.stream);
-            if !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        if self.one_in(3) {
+        let keys = self.keys.distinct_keys(1 + self.stream.below(self.keys.keys()), self.stream);
+        if self.stream.one_in(3) {
             self.then(Act::AttachAll(keys));
         } else {
             for key in keys {
@@ -142,19 +132,19 @@ impl Life<'_> {
 
     /// Renews once, optionally followed by reads and a write.
     fn renew(&mut self) {
-        let pause = if self.one_in(10) { Pause::Brink } else { Pause::Third };
+        let pause = if self.stream.one_in(10) { Pause::NearExpiry } else { Pause::Third };
         self.later(pause, Act::Renew);
-        if self.one_in(3) {
-            let keys = !self.one_in(4);
+        if self.stream.one_in(3) {
+            let keys = !self.stream.one_in(4);
             self.then(Act::Look { keys });
         }
-        if self.one_in(6) {
+        if self.stream.one_in(6) {
             self.then(Act::List);
         }
-        if self.one_in(4) {
+        if self.stream.one_in(4) {
             self.then(Act::Read);
         }
-        if self.one_in(3) {
+        if self.stream.one_in(3) {
             let key = self.keys.key(self.stream);
             let act = match self.stream.below(8) {
                 0 | 1 => Act::Detach(key),
@@ -174,16 +164,16 @@ impl Life<'_> {
                 self.then(Act::Revoke);
                 Pause::Short
             }
-            4..9 => Pause::Over,
+            4..9 => Pause::PastExpiry,
             _ => Pause::Short,
         }
     }
 
     /// Reads what is left.
-    fn look_back(&mut self, pause: Pause, has_second: bool) {
+    fn inspect_remains(&mut self, pause: Pause, has_second: bool) {
         self.later(pause, Act::Read);
         self.then(Act::Look { keys: true });
-        if has_second && self.one_in(2) {
+        if has_second && self.stream.one_in(2) {
             self.then(Act::RevokeSecond);
             self.then(Act::Read);
         }

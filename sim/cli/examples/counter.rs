@@ -85,7 +85,9 @@ const DEAF_LEADER: Entry = Entry {
 };
 
 fn deaf_leader(_: &Settings, view: &View, _: &mut Stream, lasts: Duration) -> Parts {
-    let Some(leader) = view.leader.filter(|_| !view.has_cuts) else { return Vec::new() };
+    let Some(leader) = view.leader.filter(|_| !view.has_peer_link_faults) else {
+        return Vec::new();
+    };
     let links = view.sides(&view.others(&[leader]), &[leader], Direction::OneWay);
     vec![
         (Duration::ZERO, Action::Partition(links.clone(), MessageClass::All)),

@@ -121,7 +121,7 @@ impl Codec {
 
     fn frame(&mut self, event: ChannelEvent) -> Result<Option<ServerFrame>, Unreadable> {
         if let Some(habits) = &mut self.habits
-            && habits.takes(&event, &mut self.channel).map_err(Unreadable::Dialect)?
+            && habits.intercept(&event, &mut self.channel).map_err(Unreadable::Dialect)?
         {
             return Ok(None);
         }

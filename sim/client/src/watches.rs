@@ -35,7 +35,7 @@ pub(super) struct WatchStream {
     pub watches: BTreeSet<OpId>,
     is_shared: bool,
     /// If the member chooses the IDs, as for etcd's own client: those that it has told.
-    told_ids: Option<BTreeMap<OpId, i64>>,
+    assigned_ids: Option<BTreeMap<OpId, i64>>,
     /// The watches that have left it, by ID. Later responses to them are still recorded.
     left: BTreeMap<i64, OpId>,
     /// The member closes the stream when it has been leaderless for too long.
@@ -68,13 +68,13 @@ impl WatchStream {
         self.watches.remove(&op);
         let id = self.id(op).filter(|_| !self.unanswered.contains(&op));
         self.left.extend(id.map(|id| (id, op)));
-        self.told_ids.as_mut().map(|ids| ids.remove(&op));
+        self.assigned_ids.as_mut().map(|ids| ids.remove(&op));
         !self.watches.is_empty()
     }
 
     /// The ID of a watch on a shared stream, once it has one.
     fn id(&self, op: OpId) -> Option<i64> {
-        self.told_ids.as_ref().map_or(Some(own_id(op)), |ids| ids.get(&op).copied())
+        self.assigned_ids.as_ref().map_or(Some(own_id(op)), |ids| ids.get(&op).copied())
     }
 
     /// The request that cancels one watch on a shared stream. One that has no ID yet is cancelled
@@ -87,11 +87,11 @@ impl WatchStream {
     /// that was given up, and not cancelled.
     fn answered(&mut self, response: &pb::WatchResponse) -> bool {
         let is_answered = |op: &OpId| {
-            self.told_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
+            self.assigned_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
         };
         let op =
             self.unanswered.iter().position(is_answered).and_then(|at| self.unanswered.remove(at));
-        let (Some(op), Some(ids), false) = (op, &mut self.told_ids, response.canceled) else {
+        let (Some(op), Some(ids), false) = (op, &mut self.assigned_ids, response.canceled) else {
             return false;
         };
         ids.extend(self.watches.get(&op).map(|op| (*op, response.watch_id)));
@@ -125,7 +125,7 @@ impl Clients {
     ) -> (OpId, Awaited) {
         let mut name = op;
         let is_shared = watch.stream > 0;
-        let is_told = self.pool.dialects.is_some() && watch.stream % 2 == 1;
+        let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared {
             let known = self.joinable.entry((route.0, watch.stream, watch.require_leader));
             let known = known.or_insert(op);
@@ -134,7 +134,7 @@ impl Clients {
             }
             name = *known;
             if let Shape::Stream(_, message) = shape
-                && !is_told
+                && !server_assigns_ids
                 && let StreamMessage::Watch(request) = &mut **message
                 && let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
             {
@@ -143,8 +143,8 @@ impl Clients {
         }
         let stream = self.open_call(sockets, name, route).watches.get_or_insert_default();
         (stream.is_shared, stream.requires_leader) = (is_shared, watch.require_leader);
-        if is_told {
-            stream.told_ids.get_or_insert_default();
+        if server_assigns_ids {
+            stream.assigned_ids.get_or_insert_default();
         }
         stream.is_slow |= watch.drain_bytes_per_s > 0;
         stream.watches.insert(op);
@@ -181,7 +181,7 @@ impl Clients {
         match response.watch_id {
             _ if !stream.is_shared => watches.collect(),
             // A rejected watch gets no ID, but the member responds in order.
-            id if response.created && (id == TO_ALL || stream.told_ids.is_some()) => {
+            id if response.created && (id == TO_ALL || stream.assigned_ids.is_some()) => {
                 watches.filter(|op| stream.unanswered.front() == Some(op)).collect()
             }
             TO_ALL => {

@@ -101,7 +101,8 @@ impl Shape {
         Shape::Stream(kind, Box::new(first))
     }
 
-    /// The path of the gRPC method, and the first message with gRPC's prefix. Returns `None` for a GET.
+    /// The path of the gRPC method, and the first message with gRPC's prefix. Returns `None` for a
+    /// GET.
     pub(crate) fn encode(&self) -> Option<(&'static str, Bytes)> {
         match self {
             Shape::Page(_) => None,

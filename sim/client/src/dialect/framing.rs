@@ -51,7 +51,7 @@ impl DrawnFramer {
     }
 
     /// Now and then, a frame that changes no answer.
-    fn aside(&mut self, out: &mut Vec<u8>, stream: u32) {
+    fn maybe_extra_frame(&mut self, out: &mut Vec<u8>, stream: u32) {
         match self.dialect.stream.below(32) {
             0 => write(out, (PRIORITY, 0), stream, &NO_DEPENDENCY),
             1 => write(out, (UNASSIGNED, 0xff), 0, b"ignored"),
@@ -98,7 +98,7 @@ impl Framer for DrawnFramer {
     }
 
     fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
-        self.aside(out, stream);
+        self.maybe_extra_frame(out, stream);
         let block = self.block(fields);
         let parts = self.dialect.parts(&block);
         let mut parts = parts.iter().flat_map(|it| it.chunks(PAYLOAD_MAX / 2)).peekable();

@@ -30,36 +30,36 @@ const EMPTY: &[u8] = &[0; PREFIX_BYTES];
 
 /// A call that is no operation of the history, and the codes that releases end it with.
 #[derive(Debug)]
-struct Aside {
+struct ExtraCall {
     path: &'static str,
     field: Option<(&'static str, &'static str)>,
     body: &'static [u8],
     codes: &'static [Code],
 }
 
-const fn aside(path: &'static str, body: &'static [u8], codes: &'static [Code]) -> Aside {
-    Aside { path, field: None, body, codes }
+const fn extra(path: &'static str, body: &'static [u8], codes: &'static [Code]) -> ExtraCall {
+    ExtraCall { path, field: None, body, codes }
 }
 
-const fn with(name: &'static str, value: &'static str, codes: &'static [Code]) -> Aside {
-    Aside { field: Some((name, value)), ..aside(STATUS, EMPTY, codes) }
+const fn with(name: &'static str, value: &'static str, codes: &'static [Code]) -> ExtraCall {
+    ExtraCall { field: Some((name, value)), ..extra(STATUS, EMPTY, codes) }
 }
 
-const ASIDES: &[Aside] = &[
-    aside(CHECK, EMPTY, &[Code::Ok]),
-    aside(CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
-    aside(LIST, EMPTY, &[Code::Ok, Code::Unimplemented]),
-    aside("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
-    aside("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
-    aside("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
+const EXTRA_CALLS: &[ExtraCall] = &[
+    extra(CHECK, EMPTY, &[Code::Ok]),
+    extra(CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
+    extra(LIST, EMPTY, &[Code::Ok, Code::Unimplemented]),
+    extra("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
+    extra("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
+    extra("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
     // No message, half of one, and a field of an unknown wire type.
-    aside(STATUS, b"", &[Code::Unknown, Code::Internal]),
-    aside(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
-    aside(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
+    extra(STATUS, b"", &[Code::Unknown, Code::Internal]),
+    extra(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
+    extra(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
     // A length over the limit, and compressions that were not named.
-    aside(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
-    aside(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
-    aside(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
+    extra(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
+    extra(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
+    extra(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
     with("grpc-encoding", "snappy", &[Code::Unimplemented]),
     with("grpc-timeout", "5s", &[Code::Internal]),
     with("grpc-timeout", "123456789S", &[Code::Internal]),
@@ -79,11 +79,11 @@ pub struct Habits {
     /// before its last ping. The reply to a later one resets the server's count of pings.
     pinged_after: Option<u32>,
     newest: u32,
-    asides: BTreeMap<u32, &'static Aside>,
+    extra_calls: BTreeMap<u32, &'static ExtraCall>,
     /// Its watch of the server's health, with the last status.
     health: Option<(u32, Bytes)>,
     /// The reader of applications' connections, which must see what the client sees.
-    witness: Option<Capture>,
+    capture: Option<Capture>,
 }
 
 impl Habits {
@@ -107,8 +107,8 @@ impl Habits {
         health.iter().for_each(|(stream, _)| channel.send(*stream, EMPTY, true));
         let sets_deadlines = dialect.one_in(2);
         let pinged_after = dialect.one_in(2).then_some(0);
-        let witness = dialect.one_in(4).then(Capture::default);
-        let (newest, asides) = Default::default();
+        let capture = dialect.one_in(4).then(Capture::default);
+        let (newest, extra_calls) = Default::default();
         let habits = Habits {
             dialect,
             metadata,
@@ -117,9 +117,9 @@ impl Habits {
             window_bytes,
             pinged_after,
             newest,
-            asides,
+            extra_calls,
             health,
-            witness,
+            capture,
         };
         (habits, channel)
     }
@@ -131,12 +131,12 @@ impl Habits {
         (path, mut fields): (&'static str, Fields),
         timeout: Option<Duration>,
     ) -> u32 {
-        if self.witness.is_none() && self.dialect.one_in(40) {
-            let aside = self.dialect.stream.pick(ASIDES);
-            let field = aside.field.map(|(name, value)| (name, value.into()));
-            let stream = channel.call(aside.path, field.into_iter().collect());
-            channel.send(stream, aside.body, true);
-            self.asides.insert(stream, aside);
+        if self.capture.is_none() && self.dialect.one_in(40) {
+            let extra = self.dialect.stream.pick(EXTRA_CALLS);
+            let field = extra.field.map(|(name, value)| (name, value.into()));
+            let stream = channel.call(extra.path, field.into_iter().collect());
+            channel.send(stream, extra.body, true);
+            self.extra_calls.insert(stream, extra);
         }
         for (name, _) in fields.iter_mut().filter(|it| it.0 == "token") {
             *name = *self.dialect.stream.pick(&["token", "authorization"]);
@@ -166,8 +166,8 @@ impl Habits {
 
     /// Notes the bytes that are sent.
     pub fn sent(&mut self, bytes: &[u8]) {
-        if let Some(witness) = &mut self.witness {
-            witness.sent(bytes, &mut Events::new()).expect("requests are valid");
+        if let Some(capture) = &mut self.capture {
+            capture.sent(bytes, &mut Events::new()).expect("requests are valid");
         }
     }
 
@@ -177,9 +177,9 @@ impl Habits {
     ///
     /// If a capture of the connection lacks one of those.
     pub fn received(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
-        let Some(witness) = &mut self.witness else { return Ok(()) };
+        let Some(capture) = &mut self.capture else { return Ok(()) };
         let mut captured = Events::new();
-        witness.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
+        capture.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
         // It has more, for calls whose cancellation is not sent yet.
         let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
             Captured::Response(message) => Some((stream, Ok(message))),
@@ -201,7 +201,11 @@ impl Habits {
     /// # Errors
     ///
     /// If it is a wrong answer to an aside, or to the watch of health.
-    pub fn takes(&mut self, event: &ChannelEvent, channel: &mut Channel) -> Result<bool, String> {
+    pub fn intercept(
+        &mut self,
+        event: &ChannelEvent,
+        channel: &mut Channel,
+    ) -> Result<bool, String> {
         let is_health = |stream: &u32| self.health.as_ref().is_some_and(|it| it.0 == *stream);
         match event {
             ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
@@ -211,14 +215,17 @@ impl Habits {
                 }
                 check_health(message)?;
             }
-            ChannelEvent::Message { stream, message, .. } if self.asides.contains_key(stream) => {
-                let listed =
-                    message.strip_prefix(SERVER_ENTRY).filter(|_| self.asides[stream].path == LIST);
+            ChannelEvent::Message { stream, message, .. }
+                if self.extra_calls.contains_key(stream) =>
+            {
+                let listed = message
+                    .strip_prefix(SERVER_ENTRY)
+                    .filter(|_| self.extra_calls[stream].path == LIST);
                 check_health(listed.unwrap_or(message))?;
             }
             ChannelEvent::Ended { stream, .. } if is_health(stream) => {}
-            ChannelEvent::Ended { stream, ending } => match self.asides.remove(stream) {
-                Some(aside) => check_ending(aside, ending)?,
+            ChannelEvent::Ended { stream, ending } => match self.extra_calls.remove(stream) {
+                Some(extra) => check_ending(extra, ending)?,
                 None => {
                     self.replied(*stream, ending, channel);
                     return Ok(false);
@@ -254,18 +261,18 @@ fn check_health(message: &[u8]) -> Result<(), String> {
     }
 }
 
-fn check_ending(aside: &Aside, ending: &Ending) -> Result<(), String> {
+fn check_ending(extra: &ExtraCall, ending: &Ending) -> Result<(), String> {
     match ending {
         Ending::Unprocessed => Ok(()),
-        Ending::Done if aside.codes.contains(&Code::Ok) => Ok(()),
-        Ending::Failed(code, _) if aside.codes.contains(code) => Ok(()),
+        Ending::Done if extra.codes.contains(&Code::Ok) => Ok(()),
+        Ending::Failed(code, _) if extra.codes.contains(code) => Ok(()),
         // A learner refuses health checks like most other calls.
         Ending::Failed(_, why)
-            if [CHECK, LIST].contains(&aside.path)
+            if [CHECK, LIST].contains(&extra.path)
                 && why.ends_with("not supported for learner") =>
         {
             Ok(())
         }
-        _ => Err(format!("{aside:?} ends as {ending:?}")),
+        _ => Err(format!("{extra:?} ends as {ending:?}")),
     }
 }

@@ -37,7 +37,7 @@ fn an_aside_that_ends_with_another_code_is_an_error() {
             (0..200).map(|_| habits.call(&mut channel, ("/a/b", Fields::new()), None)).collect();
         for stream in (own[0]..own[199]).step_by(2) {
             let ending = Ending::Failed(Code::DataLoss, String::new());
-            let taken = habits.takes(&ChannelEvent::Ended { stream, ending }, &mut channel);
+            let taken = habits.intercept(&ChannelEvent::Ended { stream, ending }, &mut channel);
             assert_eq!(taken.is_ok(), own.contains(&stream), "{taken:?}");
             errors += usize::from(taken.is_err());
         }

@@ -19,7 +19,7 @@ const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
 impl Cluster {
     /// Whether the members' roles may differ from the real configuration.
     pub fn is_config_uncertain(&self) -> bool {
-        self.has_other_bootstrap || self.is_config_doubtful
+        self.has_other_bootstrap || self.has_unresolved_change
     }
 
     /// The peer URLs that a statement gives, or else those that the member advertises.
@@ -76,11 +76,11 @@ impl Cluster {
                     member.added();
                 }
             }
-            Outcome::Unknown(_) => self.is_config_doubtful = true,
+            Outcome::Unknown(_) => self.has_unresolved_change = true,
             // A follower retries a promotion: an earlier attempt may be why the last was refused.
             Outcome::Fail(text) if text == NOT_LEARNER => {
                 let is_learner = |index: MemberIndex| self[index].membership.role == Role::Learner;
-                self.is_config_doubtful |= self.index_of(name).is_ok_and(is_learner);
+                self.has_unresolved_change |= self.index_of(name).is_ok_and(is_learner);
             }
             Outcome::Fail(_) => {}
         }
@@ -108,7 +108,7 @@ impl Cluster {
                 (None, false) => {}
             }
         }
-        self.is_config_doubtful = false;
+        self.has_unresolved_change = false;
     }
 
     /// Whether a request is safe, if no other membership change is in flight.
@@ -120,7 +120,7 @@ impl Cluster {
         let is_busy =
             |(other, it): (MemberIndex, &Member)| other != index && it.is_joining() && it.is_up();
         let is_free = !self.members.indexed().any(is_busy);
-        Ok(!self.is_config_doubtful
+        Ok(!self.has_unresolved_change
             && is_free
             && match request {
                 Request::MemberAdd { learner, .. } => {

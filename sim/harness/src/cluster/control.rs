@@ -89,9 +89,9 @@ impl Control<'_> {
 
     /// Updates `History::healed`, the time at which the last fault ended.
     pub fn note_healed(&mut self) {
-        let is_hurt = self.cluster.faults.need_healing()
+        let has_faults = self.cluster.faults.need_healing()
             || self.cluster.members.iter().any(|member| member.restart == Restart::ByHeal);
-        self.history.healed = (self.cluster.was_disturbed && !is_hurt).then(|| self.world.now());
+        self.history.healed = (self.cluster.was_disturbed && !has_faults).then(|| self.world.now());
     }
 
     /// The errors that were injected into a member's disk and have not occurred yet.

@@ -296,7 +296,7 @@ impl Member {
     /// Whether it may have been removed before it had joined. If it was restarted with an empty
     /// log, it knows no peer, and none talks to it: it can neither serve nor learn that it should
     /// exit.
-    pub fn is_stray(&self) -> bool {
+    pub fn was_removed_while_joining(&self) -> bool {
         (self.membership.role == Role::Removed || self.membership.is_leaving) && self.is_joining()
     }
 

@@ -46,7 +46,7 @@ pub struct Cluster {
     /// A start has overridden the bootstrap flags, so the members' roles may be wrong.
     pub has_other_bootstrap: bool,
     /// A membership change has an unknown outcome, so the members' roles may be wrong.
-    pub is_config_doubtful: bool,
+    pub has_unresolved_change: bool,
     pub generations: Generations,
     pub faults: ActiveFaults,
     /// Some fault has been injected.

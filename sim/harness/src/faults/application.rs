@@ -164,7 +164,7 @@ fn choose<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a 
     (!all.is_empty()).then(|| *strike.stream.pick(&all))
 }
 
-fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
+fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
     vec![
         (from, Action::Partition(sides.clone(), MessageClass::All)),
         (until, Action::Heal(Some(sides.clone()))),
@@ -173,7 +173,7 @@ fn cut(sides: &Sides, from: Duration, until: Duration) -> Parts {
 
 /// A cut whose connections are reset at some time. That drops what TCP has kept for later.
 fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
-    let mut parts = cut(sides, from, until);
+    let mut parts = partition(sides, from, until);
     parts.insert(1, (reset, Action::Reset(Sides { direction: Direction::Both, ..sides.clone() })));
     parts
 }
@@ -181,7 +181,7 @@ fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Par
 /// Cuts an application off. In half of the faults, its connections do not survive that.
 fn isolate(strike: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
     match *strike.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
-        None => cut(&strike.view.links_of(&[host]), NOW, lasts),
+        None => partition(&strike.view.links_of(&[host]), NOW, lasts),
         Some(reset) => sever(&strike.view.links_of(&[host]), NOW, reset, lasts),
     }
 }
@@ -198,7 +198,7 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
     let late = COMMIT + strike.lasts;
     match strike.word("then") {
         "silence" => sever(&back, from, late, late),
-        "delay" => cut(&back, from, late),
+        "delay" => partition(&back, from, late),
         then @ ("crash" | "kill") => {
             if then == "kill" {
                 strike.members = vec![caller.host];
@@ -206,7 +206,7 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
             let crash = vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())];
             [crash, sever(&back, from, COMMIT, COMMIT)].concat()
         }
-        "timeout" if strike.view.has_free_peer_links() => cut(
+        "timeout" if strike.view.has_free_peer_links() => partition(
             &strike.view.sides(
                 &strike.view.others(&strike.members),
                 &strike.members,
@@ -255,7 +255,7 @@ fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
         return Vec::new();
     };
     let member = *strike.stream.pick(&caller.members);
-    cut(&strike.view.links_of(&[member]), NOW, strike.lasts)
+    partition(&strike.view.links_of(&[member]), NOW, strike.lasts)
 }
 
 fn stale_member(strike: &mut Strike<'_>) -> Parts {
@@ -271,7 +271,7 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
     let away =
         |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);
     [
-        cut(&strike.view.links_of(&[stale]), NOW, strike.lasts),
+        partition(&strike.view.links_of(&[stale]), NOW, strike.lasts),
         sever(&away(&[stale]), NOW, NOW, turn),
         vec![(turn * 3 / 4, sent_to(strike.view.named(&others).pop(), tick()))],
         sever(&away(&others), turn, turn, strike.lasts),

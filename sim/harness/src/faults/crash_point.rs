@@ -69,7 +69,7 @@ const NEMESES: &[Nemesis] = &[
 ];
 
 fn left_behind(strike: &mut Strike<'_>) -> Parts {
-    if strike.view.has_cuts {
+    if strike.view.has_peer_link_faults {
         return Vec::new();
     }
     strike.members = strike.view.targets(strike.settings, strike.stream);

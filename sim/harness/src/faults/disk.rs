@@ -30,7 +30,7 @@ const fn impaired(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFau
 const HUNG: ActiveFault = impaired(FaultKind::Hang, &[FaultEffect::OperationHung]);
 const SLOW: ActiveFault = impaired(FaultKind::Disk, &[FaultEffect::OperationSlowed]);
 const REFUSES: ActiveFault = impaired(FaultKind::Disk, &[FaultEffect::OperationRefused]);
-const LIES: ActiveFault = impaired(FaultKind::DiskError, &[FaultEffect::SyncFaked]);
+const FAKES_SYNCS: ActiveFault = impaired(FaultKind::DiskError, &[FaultEffect::SyncFaked]);
 const FAILS: ActiveFault =
     ActiveFault::lasting(FaultKind::DiskError, &[FaultEffect::OperationFailed]);
 /// The file system is mounted read-only.
@@ -167,8 +167,8 @@ fn active(fault: &DiskFault) -> Option<ActiveFault> {
         WriteError => FAILS.with(Detail::Disk(&WriteError)),
         SyncError => FAILS.with(Detail::Disk(&SyncError)),
         LostWrite | MisdirectedWrite => LOSES_WRITE,
-        SyncsLie => LIES.with(Detail::Disk(&SyncsLie)),
-        NamesLie => LIES.with(Detail::Disk(&NamesLie)),
+        SyncsLie => FAKES_SYNCS.with(Detail::Disk(&SyncsLie)),
+        NamesLie => FAKES_SYNCS.with(Detail::Disk(&NamesLie)),
         Lose(_) | FileDamage(_) | TearLogTail | CorruptLogMiddle | Rot => return None,
         Remember | RollBack | Recover => return None,
     })
@@ -207,7 +207,7 @@ fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldErr
     let member = &mut control.cluster.members[index];
     let faults = &mut control.cluster.faults;
     let has = |fault| faults.has_any(index, |it| it.with(Detail::None) == fault);
-    member.disk.is_volatile &= !(has(LIES) || has(FAILS) && member.is_up());
+    member.disk.is_volatile &= !(has(FAKES_SYNCS) || has(FAILS) && member.is_up());
     member.disk.forget_errors(&pending);
     faults.end(FaultTarget::Member(index), ends_with_recovery);
     Ok(())

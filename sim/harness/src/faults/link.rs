@@ -65,7 +65,7 @@ const NEMESES: &[Nemesis] = &[
 /// Gives some links the qualities that the nemesis has parameters for.
 fn draw(strike: &mut Strike<'_>) -> Parts {
     let sides = if strike.chance("clients") {
-        (!strike.view.has_client_cuts).then(|| strike.client_links())
+        (!strike.view.has_client_link_faults).then(|| strike.client_links())
     } else {
         strike.view.has_free_peer_links().then(|| strike.peer_links())
     };

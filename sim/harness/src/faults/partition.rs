@@ -55,9 +55,14 @@ const NEMESES: &[Nemesis] = &[
         .takes(&[SHAPE, DIRECTION, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
         .draws(Aim::PeerLinks, |strike| {
-            let cuts = shape_cuts(strike.word("shape"), strike.view, strike.stream).into_iter();
+            let links =
+                links_of_shape(strike.word("shape"), strike.view, strike.stream).into_iter();
             let direction = strike.word("direction");
-            cut_for(strike.lasts, cuts.map(|sides| directed(sides, direction)), MessageClass::All)
+            partition_for(
+                strike.lasts,
+                links.map(|sides| directed(sides, direction)),
+                MessageClass::All,
+            )
         }),
     Nemesis::new("one-way", "a member cannot receive, or cannot send")
         .takes(&[WAY, EVERY, FOR])
@@ -66,7 +71,7 @@ const NEMESES: &[Nemesis] = &[
             let (role, direction) =
                 strike.word("way").split_once('-').expect("a way has two parts");
             let sides = strike.view.links_of(&strike.view.role(role, strike.stream));
-            cut_for(strike.lasts, [directed(sides, direction)], MessageClass::All)
+            partition_for(strike.lasts, [directed(sides, direction)], MessageClass::All)
         }),
     Nemesis::new("flapping", "a member's links are cut and healed repeatedly")
         .takes(&[TARGETS, PERIOD, EVERY, FOR])
@@ -83,15 +88,15 @@ const NEMESES: &[Nemesis] = &[
         .needs(&[Capability::MessageClasses])
         .draws(Aim::PeerLinks, |strike| {
             let class = strike.one_of(&CLASSES, "class");
-            cut_for(strike.lasts, [strike.peer_links()], class)
+            partition_for(strike.lasts, [strike.peer_links()], class)
         }),
     Nemesis::new("clients", "traffic from clients to a member, or back, is dropped")
         .takes(&[TARGETS, Parameter { default: "both,in,out", ..DIRECTION }, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
         .draws(Aim::Own, |strike| {
-            let is_free = !strike.view.has_client_cuts;
+            let is_free = !strike.view.has_client_link_faults;
             let sides = is_free.then(|| directed(strike.client_links(), strike.word("direction")));
-            cut_for(strike.lasts, sides, MessageClass::All)
+            partition_for(strike.lasts, sides, MessageClass::All)
         }),
 ];
 
@@ -109,14 +114,18 @@ pub fn nonempty(sides: Sides) -> Option<Sides> {
     (!sides.from.is_empty() && !sides.to.is_empty()).then_some(sides)
 }
 
-fn cut_for(lasts: Duration, cuts: impl IntoIterator<Item = Sides>, class: MessageClass) -> Parts {
-    let cuts: Vec<Sides> = cuts.into_iter().filter_map(nonempty).collect();
-    let begin = cuts.iter().map(|sides| (NOW, Action::Partition(sides.clone(), class)));
-    begin.chain(cuts.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
+fn partition_for(
+    lasts: Duration,
+    links: impl IntoIterator<Item = Sides>,
+    class: MessageClass,
+) -> Parts {
+    let links: Vec<Sides> = links.into_iter().filter_map(nonempty).collect();
+    let begin = links.iter().map(|sides| (NOW, Action::Partition(sides.clone(), class)));
+    begin.chain(links.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
 }
 
 /// Which links a shape cuts.
-fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
+fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let apart = |side: &[MemberIndex]| vec![view.links_of(side)];
     let mut order = view.configured.clone();
     stream.shuffle(&mut order);
@@ -143,7 +152,7 @@ fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
             vec![view.sides(one, other, Direction::Both)]
         }
         // Each member reaches only its nearest neighbours, which form a distinct majority.
-        "ring" if count >= 5 => ring_cuts(count)
+        "ring" if count >= 5 => distant_pairs(count)
             .map(|(i, j)| view.sides(&[order[i]], &[order[j]], Direction::Both))
             .collect(),
         "bridge" | "ring" => apart(&order[..1]),
@@ -152,7 +161,7 @@ fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
 }
 
 /// The pairs of positions in a ring that are further apart than a majority needs.
-fn ring_cuts(members: usize) -> impl Iterator<Item = (usize, usize)> {
+fn distant_pairs(members: usize) -> impl Iterator<Item = (usize, usize)> {
     let reach = (members / 2).div_ceil(2);
     let pairs = (0..members).flat_map(move |i| (i + 1..members).map(move |j| (i, j)));
     pairs.filter(move |(i, j)| (j - i).min(members - (j - i)) > reach)
@@ -165,11 +174,11 @@ pub fn partition(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
         MessageClass::All => &[MessageHeld, ConnectUnanswered, ByteHeld],
         _ => &[MessageLost],
     };
-    let cut = ActiveFault::lasting(FaultKind::Partition, effects).with(Detail::Class(class));
-    let cut = ActiveFault { lifetime: Lifetime::UntilEnded, impairs: Impairs::Link, ..cut };
+    let fault = ActiveFault::lasting(FaultKind::Partition, effects).with(Detail::Class(class));
+    let fault = ActiveFault { lifetime: Lifetime::UntilEnded, impairs: Impairs::Link, ..fault };
     let injection = Injection::on_links(sides, move |control, (from, to)| {
         control.world.inject(Fault::Network(NetworkFault::Cut { from, to, class }))?;
-        control.begin_fault_on(cut, FaultTarget::Link(from, to));
+        control.begin_fault_on(fault, FaultTarget::Link(from, to));
         Ok(())
     });
     injection.called("partition")
@@ -179,17 +188,19 @@ pub fn partition(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
 pub fn heal(sides: &mut Sides) -> Injection<'_> {
     let injection = Injection::on_links(sides, |control, (from, to)| {
         control.world.inject(Fault::Network(NetworkFault::Heal { from, to }))?;
-        control.cluster.faults.end(FaultTarget::Link(from, to), is_cut);
+        control.cluster.faults.end(FaultTarget::Link(from, to), is_partition);
         Ok(())
     });
     Injection {
         is_fault: false,
-        why_needless: |it| it.faults.links(is_cut).next().is_none().then_some("no link was cut"),
+        why_needless: |it| {
+            it.faults.links(is_partition).next().is_none().then_some("no link was cut")
+        },
         ..injection
     }
 }
 
-fn is_cut(fault: ActiveFault) -> bool {
+fn is_partition(fault: ActiveFault) -> bool {
     matches!(fault.detail, Detail::Class(_))
 }
 
@@ -211,8 +222,9 @@ mod tests {
     fn each_member_of_a_ring_reaches_a_majority_but_not_all() {
         for members in 5..=9 {
             for member in 0..members {
-                let cuts = super::ring_cuts(members).filter(|(i, j)| [*i, *j].contains(&member));
-                let reached = members - cuts.count();
+                let links =
+                    super::distant_pairs(members).filter(|(i, j)| [*i, *j].contains(&member));
+                let reached = members - links.count();
                 assert!(members / 2 < reached && reached < members, "{reached} of {members}");
             }
         }

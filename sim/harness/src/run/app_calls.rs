@@ -88,7 +88,7 @@ fn note_reconfiguring(runner: &mut Runner<'_>, call: &Call) {
                 runner.world.status(member).identity == Some(*id);
         }
     }
-    runner.cluster.is_config_doubtful |= matches!(
+    runner.cluster.has_unresolved_change |= matches!(
         call,
         Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
     );

@@ -279,8 +279,8 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
         leader,
         callers: callers.filter_map(|host| Caller::of(&runner.history, host)).collect(),
         apps,
-        has_cuts: !cluster.faults.impaired_links().all(is_clients),
-        has_client_cuts: cluster.faults.impaired_links().any(is_clients),
+        has_peer_link_faults: !cluster.faults.impaired_links().all(is_clients),
+        has_client_link_faults: cluster.faults.impaired_links().any(is_clients),
         voters: cluster.select(Member::is_voter).len(),
         lost: cluster.select(|member| {
             member.is_voter() && (member.has_failed_permanently() || member.disk.has_checkpoint)
@@ -303,13 +303,13 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
 
 /// The settings with `for=` cut down to `longest`.
 fn lasting_at_most(settings: &Settings, longest: Duration) -> Settings {
-    let cut = |(name, value): &(String, Value)| match value {
+    let limit = |(name, value): &(String, Value)| match value {
         Value::Span(low, high) if name == "for" => {
             (name.clone(), Value::Span(longest.min(*low), longest.min(*high)))
         }
         other => (name.clone(), other.clone()),
     };
-    Settings(settings.0.iter().map(cut).collect())
+    Settings(settings.0.iter().map(limit).collect())
 }
 
 /// The flags that a member was started with.

@@ -40,7 +40,7 @@ use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
 use self::describe::{features, story};
-use self::fit::{Stage, compares_hashes, without_power_loss};
+use self::fit::{OF_MEMBERS, Stage, compares_hashes, without_power_loss};
 pub use self::limits::LIMITS;
 use self::lineup::{Lineup, Turn};
 use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};

@@ -43,7 +43,7 @@ const fn state(
 /// All states. Any two can overlap, because they need not be states of the same member.
 pub const STATES: &[State] = &[
     state("partition", "a link between two members is cut", &[LinkFaults], |run| {
-        cuts(run).map(|cut| cut.from..cut.to).collect()
+        partitions(run).map(|partition| partition.from..partition.to).collect()
     }),
     state(
         "minority-leader",
@@ -172,9 +172,11 @@ fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
 }
 
 /// The cuts of links between members.
-fn cuts(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
+fn partitions(run: &RunRecord) -> impl Iterator<Item = &LastingFault> {
     let all = run.history.facts().faults.of_kind(FaultKind::Partition);
-    all.filter(|cut| cut.fault.links.iter().any(|link| matches!(link, (Some(_), Some(_)))))
+    all.filter(|partition| {
+        partition.fault.links.iter().any(|link| matches!(link, (Some(_), Some(_))))
+    })
 }
 
 /// The members after each acknowledged change of the membership.
@@ -193,18 +195,19 @@ fn minority_leaders(run: &RunRecord) -> Periods {
     let lists = member_lists(run);
     let mut periods = Vec::new();
     for leadership in facts.leaderships(run.raft_states()) {
-        for cut in cuts(run) {
-            let from = cut.from.max(leadership.from);
+        for partition in partitions(run) {
+            let from = partition.from.max(leadership.from);
             let list = lists.range(..=from).next_back();
             let members = list.map_or(founders, |(_, members)| members.len());
             let voters =
                 list.map_or(founders, |(_, all)| all.iter().filter(|it| !it.is_learner).count());
             let leader = Some(leadership.member);
-            let links = cut.fault.links.iter().flat_map(|&(from, to)| [(from, to), (to, from)]);
+            let links =
+                partition.fault.links.iter().flat_map(|&(from, to)| [(from, to), (to, from)]);
             let unreached =
                 BTreeSet::from_iter(links.filter(|link| link.0 == leader).flat_map(|link| link.1));
             if members.saturating_sub(unreached.len()) * 2 <= voters {
-                periods.push(from..cut.to.min(leadership.until));
+                periods.push(from..partition.to.min(leadership.until));
             }
         }
     }

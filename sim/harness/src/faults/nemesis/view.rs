@@ -25,9 +25,9 @@ pub struct View {
     /// The current leader.
     pub leader: Option<MemberIndex>,
     /// Some peer links are already cut or degraded.
-    pub has_cuts: bool,
+    pub has_peer_link_faults: bool,
     /// Some client links are already cut or degraded.
-    pub has_client_cuts: bool,
+    pub has_client_link_faults: bool,
     /// How many members vote.
     pub voters: usize,
     /// Voters that have lost synced data, or will at a power loss or rollback.
@@ -66,7 +66,7 @@ impl View {
 
     /// Whether a fault of peer links may begin. Two must not overlap: ending one would heal both.
     pub fn has_free_peer_links(&self) -> bool {
-        !self.has_cuts && self.healthy.len() >= 2
+        !self.has_peer_link_faults && self.healthy.len() >= 2
     }
 
     /// The other members of the configuration. That includes those which are down, or one that

@@ -77,10 +77,11 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
         let has_leader = await_agreement(runner, cluster, until)?;
         exclude_foreign_hosts(runner, cluster);
         // A removal that timed out may have been committed after the last list of members.
-        let is_unsure = |member: &Member| member.is_stray() && member.is_in_configuration();
-        runner.cluster.is_config_doubtful |=
+        let is_unsure =
+            |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
+        runner.cluster.has_unresolved_change |=
             has_leader && cluster.iter().any(|it| is_unsure(&runner.cluster[*it]));
-        if has_leader && runner.cluster.is_config_doubtful {
+        if has_leader && runner.cluster.has_unresolved_change {
             resolve_configuration(runner, until)?;
         }
         runner.find_accepted_damage();
@@ -165,7 +166,7 @@ fn await_agreement(
     let agrees = |runner: &mut Runner<'_>| {
         runner.control().note_joined();
         let mut members = cluster.to_vec();
-        members.retain(|member| !runner.cluster[*member].is_stray());
+        members.retain(|member| !runner.cluster[*member].was_removed_while_joining());
         // Another cluster may still be electing its leader, so this is decided anew each time.
         exclude_foreign_hosts(runner, &mut members);
         runner.control().agreed_leader(&members).is_some()
@@ -273,7 +274,7 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
 
 /// Reads the member list from the leader if a membership change had an unknown outcome.
 fn resolve_configuration(runner: &mut Runner<'_>, until: Time) -> Result<(), Stop> {
-    while runner.cluster.is_config_doubtful && runner.world.now() < until {
+    while runner.cluster.has_unresolved_change && runner.world.now() < until {
         let Some(leader) = runner.control().leader() else { return Ok(()) };
         let ended = attempt(runner, leader, Call::MemberList { linearizable: true }, until)?;
         if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
@@ -304,7 +305,8 @@ pub fn survivors_of(
         !is_impaired(facts, *member, now) && runner.cluster[*member].disk.is_intact()
     };
     let healthy: Vec<MemberIndex> = voters.iter().copied().filter(healthy).collect();
-    let connected = largest_connected(&healthy, |one, other| !is_cut(facts, one, other, now));
+    let connected =
+        largest_connected(&healthy, |one, other| !is_partitioned(facts, one, other, now));
     // A restored cluster also counts on founders that never entered it, or went to another.
     let generation =
         cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
@@ -500,12 +502,12 @@ fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
 }
 
 /// Whether the link between two members is cut in either direction.
-fn is_cut(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
-    let cuts = facts
+fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
+    let blocking = facts
         .faults
         .of_kind(FaultKind::Partition)
         .chain(facts.faults.of_kind(FaultKind::Certificate));
-    let mut links = cuts.filter(|it| it.is_active(now)).flat_map(|it| &it.fault.links);
+    let mut links = blocking.filter(|it| it.is_active(now)).flat_map(|it| &it.fault.links);
     links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
 }
 

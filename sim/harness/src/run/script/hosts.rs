@@ -38,7 +38,7 @@ pub fn configure(
     }
     // Before the first start, it is only part of the setup.
     if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
-        let told = match what {
+        let description = match what {
             Configuration::File(path, _) | Configuration::DiskFile(path, _) => {
                 format!("{path} is written")
             }
@@ -46,7 +46,7 @@ pub fn configure(
         };
         let mut control = runner.control();
         control.note_certificates();
-        control.nemesis_event(members, told);
+        control.nemesis_event(members, description);
         control.note_healed();
     }
     Ok(())

@@ -16,13 +16,13 @@ use super::ServerFrame;
 #[derive(Debug, Error)]
 pub enum Unreadable {
     /// It is not HTTP/2, or not gRPC.
-    #[error("a client cannot decode its input: {0}")]
+    #[error("a client cannot decode the server's HTTP/2 or gRPC data: {0}")]
     Protocol(detcd_wire::h2::Broken),
     /// It is not HTTP/1.1, or not the gateway's JSON.
-    #[error("a client cannot read its connection: {0}")]
+    #[error("a client cannot decode the server's HTTP/1.1 or JSON data: {0}")]
     Gateway(#[from] Opaque),
     /// A message is not of its method's type.
-    #[error("a client cannot read its answer: {0}")]
+    #[error("a client cannot decode a response as the protobuf message of its method: {0}")]
     Message(#[from] DecodeError),
     /// It is a wrong answer to something that only a dialect sends.
     #[error("the server mishandled a protocol feature of `option dialects`: {0}")]

@@ -69,7 +69,9 @@ impl Codec {
                 let stream = self.begin(name, method.path, (&options, timeout), awaited);
                 self.send(stream, bytes, method.has_single_request);
             }
-            ClientFrame::Begin(_, Shape::Page(_), ..) => unreachable!("pages are not gRPC"),
+            ClientFrame::Begin(_, Shape::Page(_), ..) => {
+                unreachable!("an HTTP GET is never sent over gRPC")
+            }
             ClientFrame::Message(name, message) => {
                 let (method, bytes) = grpc::encode_message(&message);
                 self.send(*self.streams.get(&name)?, bytes, method.has_single_request);

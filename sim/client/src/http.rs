@@ -93,7 +93,9 @@ impl Codec {
     fn request(&mut self, request: Request<'_>) {
         let mut plain = Vec::new();
         request.write(&mut plain, HOST);
-        self.capture.sent(&plain, &mut Events::new()).expect("it was written here");
+        self.capture
+            .sent(&plain, &mut Events::new())
+            .expect("the client has written a valid request");
         self.requests += 1;
         match &mut self.habits {
             Some(habits) => habits.send(request, &mut self.output),

@@ -57,7 +57,11 @@ impl KeptResponses {
             None => raw.page = String::from_utf8_lossy(content).into_owned(),
             Some(path) => {
                 let message = DynamicMessage::decode(response_of(path), &content[..]);
-                flatten("", &message.expect("it was encoded here"), &mut raw.fields);
+                flatten(
+                    "",
+                    &message.expect("the client has encoded this message itself"),
+                    &mut raw.fields,
+                );
             }
         }
         raw
@@ -91,7 +95,7 @@ fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String,
             return items.iter().enumerate().for_each(add);
         }
         Value::EnumNumber(number) => {
-            let all = kind.as_enum().expect("it has a value of one");
+            let all = kind.as_enum().expect("an enum number belongs to an enum field");
             let name = all.get_value(*number).map_or(number.to_string(), |it| it.name().into());
             FieldValue::OneOf(name, all.values().map(|it| it.name().to_owned()).collect())
         }

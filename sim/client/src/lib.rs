@@ -496,7 +496,7 @@ impl Clients {
 
     /// Returns bytes to a stream's flow-control window, once there are enough.
     fn consumed(&mut self, sockets: &mut impl Sockets, name: OpId, bytes: u64) {
-        let call = self.calls.get_mut(&name).expect("it has just received them");
+        let call = self.calls.get_mut(&name).expect("a call that has received bytes is open");
         call.unacknowledged_bytes += bytes;
         if call.unacknowledged_bytes >= self.settings.window_update_bytes {
             let bytes = std::mem::take(&mut call.unacknowledged_bytes);

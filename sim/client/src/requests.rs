@@ -24,7 +24,8 @@ const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, detsim_spec::outcomes::T
 
 /// The protobuf definitions of etcd's API.
 pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(detcd::proto::DESCRIPTORS).expect("they were built with the program")
+    DescriptorPool::decode(detcd::proto::DESCRIPTORS)
+        .expect("the build has generated valid descriptors")
 });
 
 static API: LazyLock<Api> = LazyLock::new(Api::read);
@@ -164,7 +165,7 @@ impl Api {
 
     /// Decoding into a `DynamicMessage` would cost more than to simulate the request.
     fn mark_fields(&self, message: usize, mut bytes: &[u8], rows: &mut [bool]) {
-        const VALID: &str = "it has just been encoded";
+        const VALID: &str = "the client has just encoded this request";
         while !bytes.is_empty() {
             let (number, wire_type) = decode_key(&mut bytes).expect(VALID);
             let before = bytes;

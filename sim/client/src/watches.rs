@@ -229,7 +229,7 @@ impl Clients {
     ) {
         let watches = self.recipients(name, &response);
         let now = sockets.now();
-        let stream = self.stream(name).expect("it has just received this");
+        let stream = self.stream(name).expect("a stream that has received a response is open");
         let late = stream.left.get(&response.watch_id).copied();
         if response.created && stream.answered(&response) {
             sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));

@@ -30,8 +30,8 @@ impl Omissions {
 
     /// Records that percentiles are reported, which the workloads without a rate distort.
     pub fn reports_percentiles(&mut self) {
-        let why = "has no rate, so it sends fewer requests while the cluster stalls: percentiles \
-                   are too low, and only `max` and `outage` can be trusted";
+        let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its percentiles \
+             are therefore too low; only `max` and `outage` are reliable";
         for kind in std::mem::take(&mut self.unpaced) {
             self.leave_out(&format!("workload {kind}"), why);
         }

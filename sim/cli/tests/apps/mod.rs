@@ -43,7 +43,7 @@ fn a_command_that_tests_nothing_is_named_with_its_line() {
             ("no-such-program", "line 2: `app a1 cmd=no-such-program`: there is no executable"),
             ("false", "a1 (line 2) exits with code 1"),
             ("true", "at line 2 exited with code 0 before it called a member"),
-            ("yes", "line 2: `app a1 cmd=yes` floods its output"),
+            ("yes", "line 2: `app a1 cmd=yes` writes too much output"),
             ("sleep 100", "at line 2 never called a member"),
         ] {
             let scenario =

@@ -163,7 +163,12 @@ fn placeholders_are_replaced_in_files() {
 #[test]
 fn a_race_may_decide_which_copy_exits() {
     let Some(workdir) = workdir("racing-clients") else { return };
-    sweep(&workdir, &[&client("claim"), "--copies=2", "--seeds=1..6"], 0, &["taken for a service"]);
+    sweep(
+        &workdir,
+        &[&client("claim"), "--copies=2", "--seeds=1..6"],
+        0,
+        &["treated as a service"],
+    );
 }
 
 #[test]

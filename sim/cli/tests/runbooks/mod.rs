@@ -130,7 +130,7 @@ fn a_power_loss_ends_both_and_the_boot_starts_a_service_that_was_stopped() {
         "kill-at n1 before=disk power back=1s",
         "wait 2s\npower-loss n1\nwait 9s\nstart n1",
     ] {
-        runbook.on("replay", &scenario("", fault), 0, "`expect a exits` was waived");
+        runbook.on("replay", &scenario("", fault), 0, "`expect a exits` was skipped");
         assert!(
             !runbook.on("replay", &scenario("retry=1s", fault), 0, "passed").contains("waived")
         );

@@ -121,7 +121,11 @@ heal
 converge
 ";
     write(&workdir, "it", script);
-    workdir.check(&format!("run it --seed 1 --shrink 0s {world}"), 0, &["Recovery had 30s more"]);
+    workdir.check(
+        &format!("run it --seed 1 --shrink 0s {world}"),
+        0,
+        &["recovery deadline was extended by 30s"],
+    );
 }
 
 #[test]

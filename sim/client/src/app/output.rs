@@ -72,8 +72,10 @@ impl Output {
             }
             if self.second.1 > BYTES_PER_SECOND_MAX {
                 let limit = BYTES_PER_SECOND_MAX >> 20;
-                let why =
-                    format!("floods its output: more than {limit} MB or 100,000 lines in a second");
+                let why = format!(
+                    "writes too much output: more than {limit} MB or 100,000 lines in a \
+                         second"
+                );
                 events.extend(self.fail(why));
             }
         }
@@ -307,7 +309,7 @@ mod tests {
             ),
             (&always("False"), "neither true nor false"),
             (&always("\"false\""), "neither true nor false"),
-            (&"y\n".repeat(200_000), "floods its output"),
+            (&"y\n".repeat(200_000), "writes too much output"),
         ] {
             let events = written(text);
             assert!(

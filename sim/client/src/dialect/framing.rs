@@ -71,12 +71,14 @@ impl DrawnFramer {
         let mut block = Vec::new();
         if self.dialect.one_in(32) || self.encoder.max_dynamic_size() > self.table_limit {
             let size = self.table_limit.min(*self.dialect.stream.pick(&TABLE_SIZES));
-            self.encoder.update_max_dynamic_size(size, &mut block).expect("it is a small number");
+            self.encoder
+                .update_max_dynamic_size(size, &mut block)
+                .expect("the table size is within the encoder's limit");
         }
         for (name, value) in fields {
             let flags = self.usual_flags.unwrap_or_else(|| self.dialect.stream.below(32) as u8);
             let field = (name.as_bytes().to_vec(), value.as_bytes().to_vec(), flags);
-            self.encoder.encode(field, &mut block).expect("any bytes have a code");
+            self.encoder.encode(field, &mut block).expect("HPACK can encode any bytes");
         }
         block
     }

@@ -257,7 +257,7 @@ impl Habits {
 fn check_health(message: &[u8]) -> Result<(), String> {
     match message {
         [8, 1 | 2] => Ok(()),
-        _ => Err(format!("the status of a health check is {message:?}")),
+        _ => Err(format!("a gRPC health check returned the invalid status {message:?}")),
     }
 }
 

@@ -139,7 +139,11 @@ impl Habits {
         if self.greeting.contains(&status) {
             Ok(())
         } else {
-            Err(format!("a request gets status {status}, not {:?}", self.greeting))
+            Err(format!(
+                "the first request of a connection got HTTP status {status}, but one of {:?} was \
+                 expected",
+                self.greeting
+            ))
         }
     }
 
@@ -282,7 +286,9 @@ impl Translated {
                 (self.is_last, self.is_refused) = (true, true);
                 false
             }
-            Answer::Reset { code, .. } => return Err(format!("a stream is reset with {code}")),
+            Answer::Reset { code, .. } => {
+                return Err(format!("the server reset an HTTP/2 stream with error code {code}"));
+            }
             Answer::GoAway { last: processed } => {
                 self.is_last = true;
                 self.is_refused |= processed < last;
@@ -301,7 +307,7 @@ impl Translated {
         let Some(head) = head else { return Ok(false) };
         let expected = derive_accept_key(WEBSOCKET_KEY.as_bytes());
         if head.field("Sec-WebSocket-Accept") != Some(&expected) {
-            return Err(format!("a WebSocket is not accepted: {head:?}"));
+            return Err(format!("the server did not accept a WebSocket upgrade: {head:?}"));
         }
         self.is_last = true;
         h1::chunked_response(&mut self.bytes, 200, &[]);

@@ -53,7 +53,7 @@ impl Dialect {
         let mut parts = Vec::new();
         while parts.len() < 2 && bytes.len() > 1 && self.one_in(3) {
             let at = self.stream.within(1..=bytes.len() as u64 - 1) as usize;
-            parts.push(bytes.split_off(..at).expect("it is within them"));
+            parts.push(bytes.split_off(..at).expect("the split point is within the bytes"));
         }
         parts.push(bytes);
         parts

@@ -245,7 +245,10 @@ impl ActiveFaults {
             let busy_until = lasting.disk_busy_until(world);
             lasting.count(world);
             let felt_until = busy_until.or(lasting.snapshot_timeout(world.now()));
-            assert!(lasting.left.len() <= lasting.begun.len(), "a fault gains no target later");
+            assert!(
+                lasting.left.len() <= lasting.begun.len(),
+                "a fault never gains a target after it has begun"
+            );
             let is_over = lasting.left.is_empty();
             let effect = || lasting.effect.clone();
             match (std::mem::take(&mut lasting.is_new), is_over) {

@@ -180,7 +180,7 @@ impl Control<'_> {
                 (true, _) if self.cluster.is_paused(index) => format!("{name} paused"),
                 (true, _) if member.is_app() => format!("{name} runs"),
                 (false, None) if member.process == Process::Settled => {
-                    format!("{name} ended by `settle`, `converge` or `check`")
+                    format!("{name} was stopped by `settle`, `converge` or `check`")
                 }
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),
                 (true, _) => format!(

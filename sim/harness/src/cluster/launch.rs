@@ -115,7 +115,8 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
             .map(|(placeholder, value)| (placeholder.to_owned(), value.to_owned()));
     let placeholders = Vec::from_iter(own.into_iter().chain(placeholders(world, members)));
     let command = apps::replace(settings.text("cmd").unwrap_or_default(), &placeholders);
-    let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
+    let (environment, mut arguments) =
+        apps::split(&command).expect("the parser has checked the command line");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');
     let files = files.map(str::to_owned).collect();
     let cpus = settings.number("cpus").map(|count| count as u32);

@@ -237,7 +237,7 @@ impl Member {
 
     /// Notes that it was added to a cluster.
     pub fn added(&mut self) {
-        assert!(self.is_in_configuration(), "an added member has a role");
+        assert!(self.is_in_configuration(), "a member is in the configuration once it is added");
         self.membership.join = if self.is_joining() { Join::Readded } else { Join::Added };
     }
 

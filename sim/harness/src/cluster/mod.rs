@@ -106,9 +106,9 @@ impl Cluster {
 
     /// Resolves a member name or a name bound by `let`.
     pub fn index_of(&self, name: &str) -> Result<MemberIndex, Stop> {
-        self.members
-            .index_where(|member| member.names().any(|it| it == name))
-            .ok_or_else(|| Stop::Harness(format!("{name} is not in this run's cluster")))
+        self.members.index_where(|member| member.names().any(|it| it == name)).ok_or_else(|| {
+            Stop::Harness(format!("this run's cluster has no member or application named {name}"))
+        })
     }
 
     /// The application that serves etcd's API to the scenario's clients, if there is one.

@@ -30,7 +30,8 @@ impl Control<'_> {
     pub fn start_process(&mut self, index: MemberIndex, launch: Launch) -> Result<(), WorldError> {
         assert!(!self.cluster[index].is_up(), "a host runs one process at a time");
         if launch.program.is_none() && self.cluster.store().is_some() {
-            let why = "no member can run beside an application with `store`: start only that";
+            let why = "an application with `store` replaces the members, so no member can start: start \
+                 only the application";
             return Err(WorldError::Harness(why.to_owned()));
         }
         let is_wiped = self.follow_data_directory(index, &launch) || launch.wipe;

@@ -31,24 +31,25 @@ const ON: Parameter = choice(
     "on",
     &["write", "lease", "watch", "read"],
     "write",
-    "the calls for one of which the fault waits",
+    "the kind of call that triggers the fault",
 );
 const THEN: Parameter = choice(
     "then",
     &["reset", "silence", "delay", "crash", "timeout", "kill"],
     "reset,silence,delay,crash,timeout",
-    "the connection is reset at once or after a silence, the answer comes late, the member \
-     crashes, it times out because it does not hear of the commit, or the application is killed",
+    "how: a reset, a reset after silence, a late response, a member crash, a server timeout, or a \
+     kill of the application",
 );
-const BY: Parameter = choice("by", &["cut", "pause"], "cut,pause", "what keeps it from renewing");
+const BY: Parameter =
+    choice("by", &["cut", "pause"], "cut,pause", "what stops the renewals (`cut` is a partition)");
 const LENGTH: Parameter = choice(
     "length",
     &["shorter", "longer"],
     "shorter,longer",
-    "how the fault compares with the TTL",
+    "the fault's duration relative to the TTL",
 );
 const COMPACT: Parameter =
-    parameter("compact", ValueType::Percent, "50%", "the share of faults with a compaction");
+    parameter("compact", ValueType::Percent, "50%", "share of faults with a compaction");
 const LONG: Parameter = Parameter { default: "10s..25s", ..FOR };
 
 const fn aimed(
@@ -66,25 +67,25 @@ const fn aimed(
 const NEMESES: &[Nemesis] = &[
     aimed(
         "lost-answer",
-        "an application's call takes effect, but its answer is lost",
+        "an application's call takes effect, but the response is lost",
         &[ON, THEN, EVERY, FOR],
         lost_answer,
     ),
     aimed(
         "lease-timeout",
-        "an application is cut off or paused for about the TTL of its lease",
+        "an application is partitioned or paused for about its lease's TTL",
         &[BY, LENGTH, EVERY],
         lease_timeout,
     ),
     aimed(
         "broken-watch",
-        "an application loses its watches, and the revision moves on",
+        "an application's watches break while the revision advances",
         &[COMPACT, EVERY, FOR],
         broken_watch,
     ),
     aimed(
         "leaderless-member",
-        "a member that an application uses is cut off from its peers",
+        "an application's member is partitioned from its peers",
         &[EVERY, LONG],
         leaderless_member,
     ),
@@ -96,13 +97,13 @@ const NEMESES: &[Nemesis] = &[
     ),
     aimed(
         "silent-connection",
-        "an application's connections to a member are dropped unnoticed",
+        "an application's connections to a member are silently dropped",
         &[EVERY],
         silent_connection,
     ),
     aimed(
         "token-expiry",
-        "an application is cut off for longer than `auth-token-ttl`",
+        "an application is partitioned for longer than `auth-token-ttl`",
         &[EVERY],
         token_expiry,
     ),

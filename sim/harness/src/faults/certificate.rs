@@ -16,7 +16,7 @@ use crate::cluster::certificates::{YEAR, is_current, validity};
 
 pub const KIND: Kind = Kind { heal, ..Kind::DEFAULT };
 
-const NONE: &str = "these hosts have no such certificate";
+const NONE: &str = "these hosts have no matching certificate";
 
 /// `expire TARGETS [file=PATH]`.
 pub fn expire<'a>(targets: &'a mut Targets, which: &'a Settings) -> Injection<'a> {

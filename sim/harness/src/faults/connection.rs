@@ -19,7 +19,7 @@ const DIRECTION: Parameter = choice(
     "direction",
     DIRECTIONS,
     "in,out",
-    "which end learns of the drop: the member (`in`) or the other end (`out`)",
+    "the end that notices: the member (`in`) or the other end (`out`)",
 );
 
 /// These faults have no end that could heal another, so they also hit links that are slow or cut.

@@ -35,15 +35,11 @@ const AT: Parameter = choice(
     "at",
     CRASH_TRIGGER_WORDS,
     "write,sync,name",
-    "the event that triggers the kill; where detsim cannot decode peer traffic, message events are \
-     replaced by `disk`",
+    "the event that triggers the kill; `disk` replaces message events if detsim cannot decode \
+     peer traffic",
 );
-const COUNT: Parameter = parameter(
-    "count",
-    Count,
-    "10",
-    "the kill comes at the Nth such event; N is random, up to this",
-);
+const COUNT: Parameter =
+    parameter("count", Count, "10", "the kill comes at the Nth event, with a random N up to this");
 pub const POWER: Parameter =
     parameter("power", Percent, "0%", "share of the crashes that are power losses");
 
@@ -112,7 +108,7 @@ pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_
     injection.may_skip = true;
     match point {
         Some(it) => injection.called(if it.power { "timed power loss" } else { "timed kill" }),
-        None => Injection { may_miss: true, why_missed: "no kill was pending", ..injection },
+        None => Injection { may_miss: true, why_missed: "no `kill-at` was armed", ..injection },
     }
 }
 

@@ -44,13 +44,13 @@ const HARM: Parameter = choice(
     "what",
     &words(&FILE_DAMAGES),
     "meta,snapshot,zeroed-database,lost-database,lost-snapshot",
-    "the damage, from which the member must recover fully or else refuse to start",
+    "the damage; the member must recover fully or refuse to start",
 );
 
 const NEMESES: &[Nemesis] = &[
     Nemesis::new(
         "rot",
-        "a bit flips in the logs of at most a minority, which must refuse to start",
+        "a bit flips in the WAL of at most a minority of members, which must refuse to start",
     )
     .draws(Aim::Expendable, |strike| while_down(DiskFault::Rot, strike)),
     Nemesis::new(
@@ -61,7 +61,7 @@ const NEMESES: &[Nemesis] = &[
         let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| strike.disk(step));
         vec![(NOW, save), (strike.lasts, Action::Kill(strike.targets())), (strike.lasts, back)]
     }),
-    Nemesis::new("lost-files", "at most a minority loses files of its log, and stays down")
+    Nemesis::new("lost-files", "at most a minority of members lose WAL files, and stay down")
         .takes(&[TARGETS, LOST, EVERY, FOR])
         .draws(Aim::Expendable, |strike| {
             let fault = DiskFault::Lose(strike.one_of(&MISSING, "what"));
@@ -135,7 +135,10 @@ pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> 
         let from = hosts[1];
         let was = control.cluster[from].clone();
         if from == to {
-            let what = format!("a disk cannot be a copy of itself: {}", was.name);
+            let what = format!(
+                "the disk of {} cannot be copied to itself: name two different hosts",
+                was.name
+            );
             return Err(WorldError::Harness(what));
         }
         let identity = was.membership.identity.or(control.world.status(from).identity);

@@ -75,9 +75,12 @@ const NEMESES: &[Nemesis] = &[
                 (strike.lasts + STEP, strike.start()),
             ]
         }),
-    Nemesis::new("sync-error", "one sync fails on at most a minority, which exits and restarts")
-        .needs(&[Capability::DiskFaults])
-        .draws(Aim::Expendable, |strike| fatal(DiskFault::SyncError, strike)),
+    Nemesis::new(
+        "sync-error",
+        "one sync fails on at most a minority of members, which exit and restart",
+    )
+    .needs(&[Capability::DiskFaults])
+    .draws(Aim::Expendable, |strike| fatal(DiskFault::SyncError, strike)),
     Nemesis::new("write-error", "one write fails; the member exits and is restarted")
         .needs(&[Capability::DiskFaults])
         .draws(Aim::Members, |strike| fatal(DiskFault::WriteError, strike)),
@@ -92,23 +95,22 @@ const NEMESES: &[Nemesis] = &[
                 (strike.lasts + STEP, strike.start()),
             ]
         }),
-    Nemesis::new("lies", "at most a minority loses synced writes in a power loss, and stays down")
-        .takes(&[TARGETS, ABOUT, EVERY, FOR])
-        .needs(&[Capability::DiskFaults, Capability::PowerLoss])
-        .draws(Aim::Expendable, |strike| {
-            let fault = match strike.word("about") {
-                "syncs" => DiskFault::SyncsLie,
-                "names" => DiskFault::NamesLie,
-                "lost-write" => DiskFault::LostWrite,
-                _ => DiskFault::MisdirectedWrite,
-            };
-            let power_loss = (strike.lasts, Action::PowerLoss(strike.targets()));
-            vec![
-                (NOW, strike.disk(fault)),
-                power_loss,
-                (strike.lasts, strike.disk(DiskFault::Recover)),
-            ]
-        }),
+    Nemesis::new(
+        "lies",
+        "a minority of members at most lose synced writes in a power loss, and stay down",
+    )
+    .takes(&[TARGETS, ABOUT, EVERY, FOR])
+    .needs(&[Capability::DiskFaults, Capability::PowerLoss])
+    .draws(Aim::Expendable, |strike| {
+        let fault = match strike.word("about") {
+            "syncs" => DiskFault::SyncsLie,
+            "names" => DiskFault::NamesLie,
+            "lost-write" => DiskFault::LostWrite,
+            _ => DiskFault::MisdirectedWrite,
+        };
+        let power_loss = (strike.lasts, Action::PowerLoss(strike.targets()));
+        vec![(NOW, strike.disk(fault)), power_loss, (strike.lasts, strike.disk(DiskFault::Recover))]
+    }),
 ];
 
 /// A constant sync latency.

@@ -26,19 +26,19 @@ const THEN: Parameter = choice(
     "then",
     &["nothing", "lead", "crash", "quorum"],
     "nothing,lead,crash,quorum",
-    "what follows: the member is made leader, it crashes, or it crashes and the quorum needs it",
+    "the member then becomes leader, crashes, or crashes and is needed for the quorum",
 );
 const HALF_POWER: Parameter = Parameter { default: "50%", ..POWER };
 const NEEDS: &[Capability] = &[Capability::LinkFaults, Capability::PowerLoss];
 
 const NEMESES: &[Nemesis] = &[
-    Nemesis::new("catch-up", "a member misses all messages for a while, and is then relied on")
+    Nemesis::new("catch-up", "a member is partitioned, catches up, and is then relied on")
         .takes(&[TARGETS, THEN, HALF_POWER, EVERY, FOR])
         .needs(NEEDS)
         .draws(Aim::PeerLinks, catch_up),
     Nemesis::new(
         "quorum-shift",
-        "one bare quorum follows another, and their common member crashes",
+        "one minimal quorum replaces another, and the member in both crashes",
     )
     .takes(&[TARGETS, HALF_POWER, EVERY, FOR])
     .needs(NEEDS)

@@ -72,8 +72,8 @@ fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
         return Duration::ZERO;
     }
     control.cluster.workarounds.insert(format!(
-        "Recovery had {} more, because only a TCP keepalive probe tells etcd that the receiver of \
-         a snapshot is gone.",
+        "The recovery deadline was extended by {}, because etcd needs a TCP keepalive probe to \
+         notice that the receiver of a snapshot is gone.",
         show_duration(PEER_KEEPALIVE)
     ));
     PEER_KEEPALIVE

@@ -68,12 +68,14 @@ const NEMESES: &[Nemesis] = &[
         .takes(&[WAY, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
         .draws(Aim::PeerLinks, |strike| {
-            let (role, direction) =
-                strike.word("way").split_once('-').expect("a way has two parts");
+            let (role, direction) = strike
+                .word("way")
+                .split_once('-')
+                .expect("each value of `way=` has a role and a direction");
             let sides = strike.view.links_of(&strike.view.role(role, strike.stream));
             partition_for(strike.lasts, [directed(sides, direction)], MessageClass::All)
         }),
-    Nemesis::new("flapping", "a member's links are cut and healed repeatedly")
+    Nemesis::new("flapping", "a member is partitioned and healed repeatedly")
         .takes(&[TARGETS, PERIOD, EVERY, FOR])
         .needs(&[Capability::LinkFaults])
         .draws(Aim::PeerLinks, |strike| {
@@ -193,8 +195,8 @@ pub fn heal(sides: &mut Sides) -> Injection<'_> {
     });
     Injection {
         is_fault: false,
-        why_needless: |it| {
-            it.faults.links(is_partition).next().is_none().then_some("no link was cut")
+        why_needless: |cluster| {
+            cluster.faults.links(is_partition).next().is_none().then_some("there was no partition")
         },
         ..injection
     }

@@ -56,7 +56,7 @@ pub fn cores(targets: &mut Targets, cores: u32) -> Injection<'_> {
         if control.cluster[member].is_up() {
             let name = &control.cluster[member].name;
             return Err(WorldError::Harness(format!(
-                "{name} is running: set its cores before `start`"
+                "the cores of {name} cannot change while it is running: set them before `start`"
             )));
         }
         control.world.inject(Fault::Cores(member, cores)).map(|()| true)

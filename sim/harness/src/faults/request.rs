@@ -45,7 +45,7 @@ const CHANGE: Parameter =
     parameter("change", CHANGES, "replace,grow,shrink,learner", "the kind of membership change");
 
 const NEMESES: &[Nemesis] = &[
-    Nemesis::new("membership", "members are replaced, added and removed; failed ones go first")
+    Nemesis::new("membership", "members are replaced, added and removed, failed members first")
         .takes(&[CHANGE, TARGETS, EVERY, FOR])
         .draws(Aim::Own, |strike| {
             membership(strike.settings, strike.view, strike.stream, strike.lasts)

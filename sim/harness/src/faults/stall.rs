@@ -64,8 +64,8 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             "sample",
             Count,
             "",
-            "one code location in this many can stall (default: 10; 30 for `functions`; drawn for \
-             `lines` and `unlocks`)",
+            "one code location in this many can stall (default: 10; 30 for `functions`; random \
+             for `lines` and `unlocks`)",
         ),
         parameter(
             "one-in",
@@ -78,7 +78,7 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             "longest",
             ValueType::Duration,
             "",
-            "longest stall (default: 5ms; 20ms for `functions`; otherwise drawn, up to 250ms)",
+            "longest stall (default: 5ms; 20ms for `functions`; otherwise random, up to 250ms)",
         ),
         Parameter { default: "10ms..500ms", ..EVERY },
         Parameter { default: "3s..15s", ..FOR },

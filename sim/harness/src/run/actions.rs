@@ -32,7 +32,9 @@ pub fn act(
     }
     let Some(members) = inject(runner, &mut injection, source)? else {
         if is_statement && !may_miss {
-            return Err(Stop::Impossible(format!("it cannot be done: {why_missed}")));
+            return Err(Stop::Impossible(format!(
+                "this statement is impossible now: {why_missed}"
+            )));
         } else if is_statement {
             runner.omissions.leave_out(given, &format!("did nothing: {why_missed}"));
         }
@@ -115,7 +117,7 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
         true => "runs",
         false => "does not run",
     };
-    Stop::Impossible(format!("it cannot be done: {} {state}", cluster[member].name))
+    Stop::Impossible(format!("this statement is impossible now: {} {state}", cluster[member].name))
 }
 
 /// Waits until those of these members that were asked to stop have stopped. One that is paused,
@@ -145,10 +147,12 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     let Some(stuck) = stopping(runner) else { return Ok(()) };
     let name = &runner.cluster[stuck].name;
     let within = within.as_secs();
-    let what = format!("{name} did not stop within {within}s of being asked");
+    let what = format!("{name} did not stop within {within}s of SIGTERM");
     let disk = &runner.cluster[stuck].disk.usual;
     if disk.bandwidth.or(disk.iops).is_some() {
-        return Err(Stop::CutShort(format!("{what}, but the limits of its disk may explain that")));
+        return Err(Stop::CutShort(format!(
+            "{what}, but the bandwidth or IOPS limit of its disk may explain that"
+        )));
     }
     Err(runner.observe(Observed::StillRunning(stuck), what))
 }

@@ -93,7 +93,10 @@ pub fn call_with_lookup(
             Call::Concurrency(Box::new(requested))
         }
         Request::Watch { end: WatchEnd::Named(name), .. } if runner.watches.named(name).is_ok() => {
-            return Err(Stop::Impossible(format!("the watch {name} is open: cancel it first")));
+            return Err(Stop::Impossible(format!(
+                "the watch {name} is already open: end it with `watch-cancel` first, or use \
+                 another name"
+            )));
         }
         Request::Watch { key, extent, revision, prev_kv, progress, stream, .. } => {
             Call::Watch(Watch {
@@ -193,7 +196,7 @@ fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
         }
         Request::Auth(requested) => Call::Auth(Box::new(requested.clone())),
         Request::Save { backup } => Call::Snapshot { into: backup.clone() },
-        other => unreachable!("`{other}` needs something to be known"),
+        other => unreachable!("`call_with_lookup` handles `{other}`"),
     }
 }
 
@@ -272,7 +275,8 @@ fn range_end(key: &str, extent: &Extent) -> Blob {
 }
 
 fn comparison(compare: &ast::Compare) -> Compare {
-    let number = || compare.operand.parse().expect("the parser has seen a number");
+    let number =
+        || compare.operand.parse().expect("the parser has checked that the operand is a number");
     Compare {
         key: Blob::text(&compare.key),
         range_end: Blob::default(),

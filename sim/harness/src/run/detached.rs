@@ -83,7 +83,7 @@ fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
 pub fn missed(runner: &mut Runner<'_>, operation: &Operation) -> bool {
     let expects = operation.expect.iter().any(|it| *it != Answer::Any);
     if expects {
-        let why = "its member was down, or it could have cost the cluster its quorum";
+        let why = "its member was down, or the request could have cost the cluster its quorum";
         runner.unmet("answer", format!("`{operation}` was not sent: {why}"));
     }
     expects

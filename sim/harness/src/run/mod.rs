@@ -245,7 +245,7 @@ fn shut_down(
             Ending::Completed
         }
         Some(Stop::Failed) => match rest.iter().skip(1).find(|it| !is_for_judge(it.statement)) {
-            Some(next) => Ending::CutShort(format!("it stopped before `{}`", next.statement)),
+            Some(next) => Ending::CutShort(format!("the run stopped before `{}`", next.statement)),
             None => Ending::Completed,
         },
         Some(Stop::Unsupported(why))
@@ -322,7 +322,8 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
         runner.traffic.turns(Time::ZERO).zip(runner.traffic.turns(started))
     {
         let what = format!(
-            "made only {made} of {asked} requests, because each client waits for its answers"
+            "made only {made} of {asked} requests, because each client waits for a response \
+             before it sends again"
         );
         if made + MISSING_MIN.max(due / 2) < due && !has_cause {
             runner

@@ -33,7 +33,7 @@ pub const VOCABULARY: Vocabulary = Vocabulary {
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum RegistryError {
     /// Scripts already mean something else by this name.
-    #[error("the name `{0}` is taken")]
+    #[error("the name `{0}` is already registered: choose another name")]
     Taken(&'static str),
     /// The nemesis with this name has no schedule.
     #[error("the nemesis `{0}` needs the parameter `nemesis::EVERY`")]

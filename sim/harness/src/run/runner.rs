@@ -345,8 +345,8 @@ impl<'w> Runner<'w> {
         self.begin_settling();
         let operations = self.history.operations.len();
         Err(Stop::CutShort(format!(
-            "its history reached {limit} GB of memory, with {operations} operations: run it for \
-             less time, or at a lower rate"
+            "the run's history reached {limit} GB of memory after {operations} operations: \
+             shorten the run, or lower its request rate"
         )))
     }
 
@@ -451,7 +451,9 @@ impl<'w> Runner<'w> {
         self.pass_until(until, &mut |runner| runner.history.operations[index].outcome.is_some())?;
         match &self.history.operations[index].outcome {
             Some(outcome) => Ok(Ended { op: Some(op), outcome: outcome.clone() }),
-            None => Err(Stop::Harness(format!("operation {index} outlives its timeout"))),
+            None => Err(Stop::Harness(format!(
+                "operation {index} was still open a minute after its timeout"
+            ))),
         }
     }
 
@@ -460,7 +462,7 @@ impl<'w> Runner<'w> {
         for member in self.cluster.members.indices() {
             if serves_damaged_log(self.control(), member) {
                 let name = &self.cluster[member].name;
-                let what = format!("{name} serves from a log that was damaged");
+                let what = format!("{name} serves requests although its WAL was damaged");
                 self.observe(Observed::ServedFromDamagedLog(member), what);
             }
         }

@@ -104,7 +104,8 @@ impl Schedule {
 
     fn push_begin(&mut self, index: usize, after: Time) {
         let nemesis = &mut self.nemeses[index];
-        let (low, high) = nemesis.settings.span("every").expect("every nemesis has it");
+        let (low, high) =
+            nemesis.settings.span("every").expect("every nemesis has the parameter `every`");
         let wait = nemesis.stream.duration(low, high).max(Duration::from_millis(1));
         self.push(after.after(wait), Pending::Begin(index));
     }
@@ -127,7 +128,9 @@ pub fn run_for(
     for given in faults {
         match &given {
             Statement::At(after, _) if *after >= time => {
-                runner.omissions.leave_out(&given, "comes after the end of its `run`");
+                runner
+                    .omissions
+                    .leave_out(&given, "was skipped, because it comes after the end of its `run`");
             }
             Statement::At(after, action) => {
                 schedule.push(began.after(*after), Pending::Timed(action.clone()));
@@ -204,8 +207,8 @@ pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
     let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
     let why = match now < runner.schedule.ends {
         true if do_fault(runner, now, action, given)? || is_repair => return Ok(()),
-        true => "which had no eligible target",
-        false => "while the scenario was not in a `run`",
+        true => "but that fault had no eligible target",
+        false => "but faults are possible only during a `run` statement",
     };
     Err(runner.unmet("possible", format!("the application asked for `{asked}`, {why}")))
 }

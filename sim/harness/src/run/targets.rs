@@ -23,7 +23,7 @@ fn selects_nobody(target: &Target) -> Stop {
         Target::Followers => "the leader is the only member",
         Target::Any => "no member runs",
         Target::Rest => "`let` has named every member",
-        _ => "the cluster has none",
+        _ => "the cluster has no such member",
     };
     Stop::Impossible(format!("`{target}` selects no member: {why}"))
 }
@@ -120,7 +120,7 @@ impl Runner<'_> {
             leader.is_some()
         })?;
         leader.ok_or_else(|| {
-            self.unmet("leader", format!("no member has led for {}s", within.as_secs()))
+            self.unmet("leader", format!("the cluster has had no leader for {}s", within.as_secs()))
         })
     }
 

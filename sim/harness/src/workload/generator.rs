@@ -17,17 +17,13 @@ pub const PADDING: Parameter = parameter(
     "padding",
     ValueType::Size,
     "0",
-    "total bytes of padding for values, split equally among the clients. A client that \
-              has used its share writes short values. 0 means no limit",
+    "total bytes for padding values, split among the clients; after using its share, a client \
+     writes short values. 0 means no limit",
 );
 
 /// The parameter of workloads whose values all have one size.
-pub const SIZE: Parameter = parameter(
-    "size",
-    ValueType::Size,
-    "",
-    "bytes of a value; without this, values are a few bytes long",
-);
+pub const SIZE: Parameter =
+    parameter("size", ValueType::Size, "", "value size in bytes; by default, a few bytes");
 
 /// Generates one slot's unique values and lease ids.
 #[derive(Clone, Debug, Default)]

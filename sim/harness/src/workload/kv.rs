@@ -15,7 +15,7 @@ use super::{Clients, ROUND, VIA_INDEX, Workload, parameter};
 pub const ENTRY: Entry = Entry {
     name: detsim_world::options::KV,
     needs: &[],
-    meaning: "puts and gets of random keys, for benchmarks: at a rate, or from a number of clients",
+    meaning: "puts and gets of random keys for benchmarks, in an open or a closed loop",
     parameters: &[
         parameter(
             "rate",
@@ -24,12 +24,13 @@ pub const ENTRY: Entry = Entry {
             "requests per second, or a ramp that lasts for the next `run`",
         ),
         parameter("reads", Percent, "50%", "share of gets"),
-        parameter("serializable", Switch, "", "gets are serializable, and not linearizable"),
+        parameter("serializable", Switch, "", "makes gets serializable"),
         parameter(
             "clients",
             Count,
             "",
-            "instead of a rate, a closed loop: so many clients each send again when they are answered",
+            "number of clients in a closed loop, instead of a rate; each sends again after a \
+             response",
         ),
         parameter(
             "via",

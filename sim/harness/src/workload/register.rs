@@ -39,8 +39,8 @@ pub const ENTRY: Entry = Entry {
             "timeout",
             ValueType::Duration,
             "",
-            "a shorter timeout than `option client-timeout`, so that its clients soon \
-                      leave a member that does not answer",
+            "a client timeout below `option client-timeout`, so that clients soon leave a silent \
+             member",
         ),
     ],
 };

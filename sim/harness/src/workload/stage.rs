@@ -108,7 +108,7 @@ impl Fixture {
     fn run(&mut self, workload: &mut dyn Workload, operations: usize) {
         workload.begin(self);
         while self.history.operations.len() < operations {
-            assert!(self.step(workload), "the workload rests for ever");
+            assert!(self.step(workload), "the workload has stopped sending requests");
         }
         workload.settle(self);
         self.is_settling = true;

@@ -48,7 +48,7 @@ impl Line {
                 _ => {}
             }
             is_escaped = letter == '\\' && !is_escaped;
-            words.last_mut().expect("there is always one").push(letter);
+            words.last_mut().expect("`words` starts with one element").push(letter);
         }
         Line { words, role }
     }

@@ -53,6 +53,6 @@ pub fn features(
     features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
     features.push(format!("election-timeout {}ms", timing.election_ms));
     features.push(format!("client-timeout {}ms", timing.timeout_ms));
-    features.extend((phases > 1).then(|| "two spells of faults".to_owned()));
+    features.extend((phases > 1).then(|| "two fault phases".to_owned()));
     features
 }

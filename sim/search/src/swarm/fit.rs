@@ -166,7 +166,7 @@ impl Swarm {
             && given.has_restricted_workload()
             && let Some(defect) = self.avoided_by(Workaround::OnlyRoot)
         {
-            return Err(format!("the server has the known defect {}", defect.name));
+            return Err(format!("the server has the known bug {}", defect.name));
         }
         given.flags.retain(|flag| self.has_flag(flag));
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();

@@ -181,7 +181,8 @@ pub const GOALS: &[Goal] = &[
         lease_expired_unrenewed,
     )
     .simulated(),
-    goal("lease-expiry-takes-keys", "a key went away with its lease", lease_takes_keys).inside(),
+    goal("lease-expiry-takes-keys", "a key was deleted when its lease expired", lease_takes_keys)
+        .inside(),
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
     goal("write-race", "two clients wrote a key at the same time", write_race),
@@ -195,7 +196,7 @@ pub const GOALS: &[Goal] = &[
     .inside(),
     goal(
         "posts-only",
-        "a follower without raft streams kept up through HTTP POSTs",
+        "a follower without Raft streams kept up through HTTP POSTs",
         subjects::posts_only,
     )
     .inside(),

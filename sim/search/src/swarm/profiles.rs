@@ -428,7 +428,8 @@ fn validate(
                 "the members of a profile must be named n1, n2, n3 and so on"
             }
             Statement::Member { name, .. } if names(1..=99).contains(name) => {
-                "the sweep uses names like this for its spare hosts: choose another name"
+                "the sweep reserves the names n1 to n99 for members and spare hosts: choose \
+                 another name"
             }
             Statement::Do(Action::Start(start))
                 if !given.is_set_up()

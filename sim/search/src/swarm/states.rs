@@ -42,7 +42,7 @@ const fn state(
 
 /// All states. Any two can overlap, because they need not be states of the same member.
 pub const STATES: &[State] = &[
-    state("partition", "a link between two members is cut", &[LinkFaults], |run| {
+    state("partition", "two members are partitioned from each other", &[LinkFaults], |run| {
         partitions(run).map(|partition| partition.from..partition.to).collect()
     }),
     state(
@@ -52,7 +52,7 @@ pub const STATES: &[State] = &[
         minority_leaders,
     ),
     state("election", "a member asks for votes or pre-votes", &[], elections),
-    state("restart", "a member has gone down, and does not serve again yet", &[], restarts),
+    state("restart", "a member has gone down, and is not serving again yet", &[], restarts),
     state(
         "uncommitted-tail",
         "a member's log ends with entries that will never be committed",
@@ -90,7 +90,7 @@ pub const STATES: &[State] = &[
     state("disk-fault", "a disk is slow, hangs or refuses writes", &[DiskFaults], |run| {
         faults(run, &[FaultKind::Disk, FaultKind::Hang])
     }),
-    state("wrong-clock", "a clock has jumped, drifts or stands still", &[VirtualTime], |run| {
+    state("wrong-clock", "a clock has jumped, drifts or is frozen", &[VirtualTime], |run| {
         faults(run, &[FaultKind::Clock])
     }),
     state("stall", "a member is paused or slowed down, or its threads are delayed", &[], |run| {

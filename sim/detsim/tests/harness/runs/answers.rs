@@ -18,7 +18,7 @@ fn a_wrong_expectation_is_unmet_and_says_what_was_found_also_in_its_plan() {
         ("http /metrics; expect metric=\"etcd_server_has_leader < 1\"", "has_leader = 1"),
         ("http /metrics; expect metric=\"etcd_server_has_laeder = 0\"", "no metric etcd_s"),
         ("http /metrics; expect no-metric=\"etcd_server_has_leader\"", "1 such series"),
-        ("get k; expect no-metric=\"etcd_nonsense\"", "not a page of metrics"),
+        ("get k; expect no-metric=\"etcd_nonsense\"", "not in the Prometheus text format"),
         ("at 0s get k; expect value=w\nrun 1s", "\"k\"=\"v\""),
         ("at 999999us get k; expect none\nrun 1s", "count=1"),
         ("kill n1\nat 0s get k via=n1; expect fail\nrun 1s", "was not sent"),

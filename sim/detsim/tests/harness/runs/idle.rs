@@ -20,7 +20,7 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
         ("put k w via=follower", "`follower` selects no member"),
         ("let old = n1\nrestart rest", "`rest` selects no member"),
         ("kill n1\nlet old = any", "`any` selects no member"),
-        ("kill n1\nkill leader", "no member has led"),
+        ("kill n1\nkill leader", "has had no leader"),
         ("kill n1\nstop all", "none of these members was running"),
         ("pause n1\npause all", "all of these members were down or paused"),
         ("pause n1\nstart n1", "n1 is paused"),
@@ -41,9 +41,9 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         ("start all", "none of these members was down"),
         ("resume all", "none of these members was paused"),
         ("heal", "no fault was injected"),
-        ("heal n1 | clients", "no link was cut"),
+        ("heal n1 | clients", "there was no partition"),
         ("disk n1 recover", "no disk had a fault"),
-        ("kill-at n1 never", "no kill was pending"),
+        ("kill-at n1 never", "no `kill-at` was armed"),
         ("alarm-disarm", "no alarm was active"),
         ("at 1s start n1\nrun 2s", "none of these members was down"),
         ("at 1s kill minority\nrun 2s", "did nothing"),
@@ -79,7 +79,11 @@ fn converge_is_undecided_if_its_client_may_not_write() {
     let record =
         run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1));
     assert_eq!(record.verdict, Verdict::Undecided, "{:?}", record.findings);
-    assert!(record.reason.contains("`login` as a user who has it"), "{}", record.reason);
+    assert!(
+        record.reason.contains("`login` as a user who may write that key"),
+        "{}",
+        record.reason
+    );
 }
 
 #[test]

@@ -46,7 +46,10 @@ fn accepting_a_defect_waives_no_expectation() {
 #[test]
 fn a_newer_release_inherits_the_unfixed_defects_and_the_run_says_so() {
     let avoided = on("3.8.0-alpha.0", "", "full", "workload mixed\nrun 1ms").avoided.join("\n");
-    assert!(avoided.starts_with("etcd 3.8.0 is taken to have the defects that 3.7"), "{avoided}");
+    assert!(
+        avoided.starts_with("etcd 3.8.0 is assumed to have the known bugs that 3.7"),
+        "{avoided}"
+    );
     assert!(avoided.contains("`avoid=keys-only`, because of etcd's known bug 22209"), "{avoided}");
 }
 

@@ -364,7 +364,7 @@ fn a_script_goes_on_after_an_allowed_expectation_and_does_not_pass_if_it_stops()
         run_text(&format!("option fail-fast\n{}put k v\n", text.replace("allow", "expect")));
     assert_eq!(
         (record.verdict, &*record.reason),
-        (Verdict::Undecided, "it stopped before `put k v`")
+        (Verdict::Undecided, "the run stopped before `put k v`")
     );
 }
 
@@ -432,7 +432,10 @@ fn a_passing_run_reports_its_omissions() {
 fn an_impossible_statement_is_reported_with_its_line() {
     let record = run_text("cluster n1 n2\nstart n1\n\nkill n2\n");
     assert_eq!(record.verdict, Verdict::Unmet);
-    assert_eq!(finding(&record).1, "line 4: `kill n2`: it cannot be done: n2 does not run");
+    assert_eq!(
+        finding(&record).1,
+        "line 4: `kill n2`: this statement is impossible now: n2 does not run"
+    );
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub const TARGETS: Parameter = choice(
     "targets",
     &["one", "leader", "follower", "minority", "majority", "all", "app"],
     "one",
-    "the members that a fault hits; each fault picks one of the listed values at random",
+    "the members that a fault hits; each fault picks one listed value at random",
 );
 /// The parameters of most nemeses.
 const USUAL_PARAMETERS: &[Parameter] = &[TARGETS, EVERY, FOR];
@@ -154,7 +154,8 @@ pub fn draw_fault(
         return draw(settings, view, stream, lasts);
     }
     let mut all = super::ALL.iter().flat_map(|kind| kind.nemeses);
-    let nemesis = all.find(|it| it.entry.name == name).expect("the registry has listed it");
+    let nemesis =
+        all.find(|it| it.entry.name == name).expect("the registry lists only known nemeses");
     let members = match nemesis.aim {
         Aim::Members => Some(view.targets(settings, stream)).filter(|it| !it.is_empty()),
         Aim::Expendable => Some(view.expendable(settings, stream)).filter(|it| !it.is_empty()),

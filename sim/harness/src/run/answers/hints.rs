@@ -4,31 +4,36 @@
 pub const HINTS: [(&str, &str); 8] = [
     (
         "unhealthy cluster",
-        "a member counts as healthy once it has been connected for 5 s: `wait 5s` before this, or \
-         start with `strict-reconfig-check=false`",
+        "a member counts as healthy after it has been connected for 5 s: add `wait 5s` before \
+         this line, or start the members with `strict-reconfig-check=false`",
     ),
     (
         "not enough started members",
-        "a member that was added must be started before the next one is: `start` it first",
+        "an added member must run before another one is added: `start` it first",
     ),
     (
         "learner member which is in sync with leader",
-        "a learner is promoted once it has nearly the whole log: `wait` before this",
+        "a learner can be promoted only when it has nearly caught up: add a `wait` before this \
+         line",
     ),
-    ("too many learner members", "the limit is the members' `max-learners=`"),
+    (
+        "too many learner members",
+        "raise the members' flag `max-learners=`, or promote a learner first",
+    ),
     (
         "database space exceeded",
-        "the alarm stays until there is room: `compact`, `defragment`, `alarm-disarm nospace`",
+        "to clear the NOSPACE alarm, run `compact`, `defragment` and `alarm-disarm nospace`",
     ),
-    (
-        "not supported for learner",
-        "a learner serves `get k serializable` and `status`, and nothing else",
-    ),
+    ("not supported for learner", "a learner serves only `get k serializable` and `status`"),
     (
         "too many requests",
         "the member is too far behind in applying committed entries: lower the request rate",
     ),
-    ("not capable", "the members have not agreed on a version yet: `expect all ready` before this"),
+    (
+        "not capable",
+        "the members have not agreed on a cluster version yet: add `expect all ready` before this \
+         line",
+    ),
 ];
 
 /// The advice to append to an error message; empty if there is none.

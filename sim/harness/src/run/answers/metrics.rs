@@ -23,7 +23,7 @@ impl<'a> Series<'a> {
 /// name. It is an error if none has one of these labels, so that a misspelt label cannot pass.
 fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     if !page.starts_with("# ") {
-        return Err("a response that is not a page of metrics".to_owned());
+        return Err("a response that is not in the Prometheus text format".to_owned());
     }
     let wanted = Series::new(selector, 0.0);
     let samples = page.lines().filter(|it| it.starts_with(wanted.name)).filter_map(|line| {

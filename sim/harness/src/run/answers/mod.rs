@@ -74,7 +74,8 @@ pub fn require(
     let matters =
         |word: &&str| matches!(answer, Answer::Revision(_)) || !word.starts_with("revision=");
     let conditions: Vec<&str> = found.split(' ').filter(matters).collect();
-    let deviation = runner.execution.deviations.last_mut().expect("it was just recorded");
+    let deviation =
+        runner.execution.deviations.last_mut().expect("`observe_in` has just recorded a deviation");
     deviation.response = Some(conditions.join(" ") + &code);
     Err(stop)
 }

@@ -63,7 +63,10 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
         let app = &mut runner.cluster[host];
         let is_unfinished = app.is_up() || app.restart == Restart::ByHeal;
         if app.on.is_some() && app.restart_delay().is_none() && is_unfinished {
-            let why = format!("was ended before it had finished: add `expect {} exits`", app.name);
+            let why = format!(
+                "was stopped before it had finished: add `expect {} exits` to wait for it",
+                app.name
+            );
             runner.omissions.leave_out(&app.name, &why);
         }
         app.restart = Restart::ByScript;
@@ -109,10 +112,10 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
             // The scenario has asked what became of it.
             Some(exit) if exit.expected && member.restart_delay().is_none() => continue,
             _ if member.launch.is_none() => {
-                format!("was never started: `start {}`", member.name)
+                format!("was never started: add `start {}`", member.name)
             }
             Some(exit) => format!("exited with code {} before it called a member", exit.code),
-            None => "never called a member: does it use `${endpoints}`?".to_owned(),
+            None => "never called a member: check that its command uses `${endpoints}`".to_owned(),
         };
         let (statement, line) = declaration(runner, host);
         runner.omissions.leave_out(&statement, &format!("at line {line} {why}"));

@@ -90,7 +90,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
         let failure = if has_leader {
             probe(runner, cluster, until)?
         } else {
-            Some("no leader on which all running members agree".to_owned())
+            Some("the running members do not agree on a leader".to_owned())
         };
         if let Some(failure) = failure {
             // The probe may have triggered a fault that was not healed, such as a disk error.
@@ -295,7 +295,7 @@ pub fn survivors_of(
     cluster: &[MemberIndex],
 ) -> Result<Vec<MemberIndex>, String> {
     if runner.cluster.is_config_uncertain() {
-        return Err("the cluster's configuration is not known for certain".to_owned());
+        return Err("the cluster's membership is not known for certain".to_owned());
     }
     let is_voter = |member: &MemberIndex| runner.cluster[*member].is_voter();
     let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
@@ -355,7 +355,7 @@ fn probe(
         let Some(leader) = runner.control().leader_among(cluster) else {
             // A restart requested before the faults ended may take the leader down only now.
             if runner.world.now() >= until {
-                return Ok(Some("the leader was lost again".to_owned()));
+                return Ok(Some("the cluster lost its leader again".to_owned()));
             }
             runner.pass(RETRY)?;
             continue;
@@ -366,7 +366,9 @@ fn probe(
         denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
         if denials == DENIALS_MAX {
             let why = format!("`converge` writes the key `{PROBE}`, but lacks permission");
-            return Err(Stop::CutShort(format!("{why}: first `login` as a user who has it")));
+            return Err(Stop::CutShort(format!(
+                "{why}: first `login` as a user who may write that key"
+            )));
         }
         // `NOSPACE` counts as recovered. The checkers decide whether the alarm is justified.
         if ended.outcome.is_ok() || is_no_space_error(&ended.outcome) {

@@ -234,7 +234,7 @@ fn expect_exit(
         runner.cluster[member].exit().is_some() || runner.cluster.is_abandoned(member)
     })?;
     if runner.cluster.is_abandoned(member) {
-        let why = "was waived: a fault ended the program, which has no `retry=`";
+        let why = "was skipped: a fault ended the program, which has no `retry=` to run it again";
         runner.omissions.leave_out(&format!("expect {name} exits"), why);
         return Ok(());
     }
@@ -256,8 +256,11 @@ fn expect_exit(
     if let Some(text) = log {
         let text = runner.expand(text);
         if !exit.reason.contains(&text) && !runner.world.log_contains(member, &text) {
-            let what =
-                format!("{name} exits without \"{text}\" in its log, with \"{}\"", exit.reason);
+            let what = format!(
+                "{name} exits, but its log does not contain \"{text}\"; the reason for the \
+                     exit is \"{}\"",
+                exit.reason
+            );
             return Err(runner.unmet("exit-log", what));
         }
     }

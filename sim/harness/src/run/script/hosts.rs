@@ -127,7 +127,10 @@ fn host(
     it: &Settings,
 ) -> Result<Vec<Installed>, Stop> {
     if runner.cluster[member].is_up() {
-        return Err(Stop::Harness("the member is running: stop it first".to_owned()));
+        return Err(Stop::Harness(
+            "the host cannot be changed while its member is running: stop the member first"
+                .to_owned(),
+        ));
     }
     let addresses = it.text("address").map(|all| {
         all.split(',')

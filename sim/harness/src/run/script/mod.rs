@@ -199,7 +199,8 @@ fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
         None => flags.push(Flag::new("compat-version", "3.7")),
         Some(old @ ("3.5" | "3.6")) => {
             return Err(Stop::Unsupported(format!(
-                "`streams=` needs RangeStream, and {old} has none"
+                "`streams=` needs the RangeStream call, which etcd {old} lacks: remove \
+                 `streams=`, or use `compat-version=3.7`"
             )));
         }
         Some(_) => {}

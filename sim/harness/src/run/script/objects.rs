@@ -39,7 +39,9 @@ struct Difference {
 /// that are left. Garbage with a finalizer stays in etcd, because it would not go at once.
 pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
     if !read(runner, REGISTRY)? {
-        return Err(Stop::CutShort("etcd does not answer, so the objects are unknown".into()));
+        return Err(Stop::CutShort(
+            "the Kubernetes objects cannot be checked, because etcd does not respond".into(),
+        ));
     }
     let keys = runner.history.registry_reads().last().expect("they were read").to_vec();
     for garbage in Object::garbage(&keys) {
@@ -59,7 +61,8 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     };
     let has_fault = runner.history.facts().faults.lasting.iter().any(|it| it.to == Time::NEVER);
     if has_fault || runner.cluster.members.iter().any(is_stopped) {
-        let why = "a fault is still active, or a controller is down: `heal` and `start` it first";
+        let why = "a fault is still active, or a controller is down: add `heal` and `start` before this \
+             line";
         return Err(Stop::Impossible(why.to_owned()));
     }
     let until = runner.world.now().after(PATIENCE);

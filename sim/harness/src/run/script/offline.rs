@@ -85,7 +85,7 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
 /// Restores an external snapshot on the initial members, none of which may have run.
 pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
     if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
-        return Err(Stop::Harness("it must come before the first `start`".to_owned()));
+        return Err(Stop::Harness("`preload` must come before the first `start`".to_owned()));
     }
     import(runner, PRELOADED, origin)?;
     let founders =
@@ -137,7 +137,9 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
     match members.iter().find(|member| runner.cluster[**member].is_up()) {
         Some(up) => {
             let name = &runner.cluster[*up].name;
-            Err(Stop::Impossible(format!("it cannot be done: {name} runs")))
+            Err(Stop::Impossible(format!(
+                "this statement is impossible while {name} runs: stop or kill it first"
+            )))
         }
         None => Ok(members),
     }
@@ -145,7 +147,7 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
 
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
     let launch = runner.default_launch(member);
-    let dir = launch.flag("data-dir").expect("each member has one");
+    let dir = launch.flag("data-dir").expect("every member has a data directory");
     for _ in 0..2 {
         runner.tool = Some((member, None));
         runner.backups()?.defragment_offline(member, dir)?;

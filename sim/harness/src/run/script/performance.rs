@@ -14,8 +14,8 @@ use crate::run::runner::Runner;
 use crate::stop::Stop;
 
 /// What every run with a budget says, unless its servers are etcd.
-const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less often, and so is faster \
-                        on slow disks. Use `--world sandbox --server etcd=3.7`";
+const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd syncs less often than etcd, and so \
+     is faster on slow disks. To measure etcd, use `--world sandbox --server etcd=3.7`";
 
 /// A measure beside its limit.
 struct Measured {
@@ -180,8 +180,8 @@ pub fn expect_performance(
     let unsent = Vec::from_iter(runner.traffic.unsent(now));
     let measured = measure(expectation.limit, &runner.history, &unsent, &period, now);
     let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
-        let why = "no such request was answered in the measured time: that needs a `workload`, a \
-                   `run`, and a cluster that serves";
+        let why = "no request of this kind was answered in the measured period. A measurement needs a \
+             `workload`, a `run`, and a cluster that serves requests";
         Measured::new("unmeasured", false, NEVER, why.to_owned())
     });
     if matches!(
@@ -205,7 +205,7 @@ pub fn expect_performance(
     let Some(rule) = broken else {
         execution.met.push(format!("`expect {expectation}` holds: {text}"));
         if is_open {
-            let why = "held only so far: an outage had not ended at that line";
+            let why = "holds only so far: an outage was still going on at that line";
             runner.omissions.leave_out(&format!("expect {expectation}"), why);
         }
         return Ok(());

@@ -122,7 +122,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
         let survivors = survivors_of(runner, cluster)?;
         match survivors.iter().find(|it| may_be_misconfigured(runner, **it)) {
             Some(it) => Err(format!(
-                "the flags of {} may keep it out of its cluster",
+                "the flags of {} may prevent it from joining its cluster",
                 runner.cluster[*it].name
             )),
             None => Ok(survivors),
@@ -141,7 +141,8 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
     if link.bandwidth > 0
         && deadlines::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
     {
-        return Err("even without faults, a link cannot carry the data within `option recovery=`");
+        return Err("even without faults, a link is too slow to transfer the data within `option \
+             recovery=`");
     }
     Ok(())
 }
@@ -153,7 +154,9 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
         .bandwidth
         .is_some_and(|it| deadlines::transfer(&runner.history, it) > recovery_bound(runner))
     {
-        return Err("even without faults, a disk cannot write the data within `option recovery=`");
+        return Err(
+            "even without faults, a disk is too slow to write the data within `option recovery=`",
+        );
     }
     Ok(())
 }
@@ -231,7 +234,7 @@ pub fn await_service(
                 Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
                 ref outcome @ Outcome::Fail(ref text) if text == CORRUPT || is_denial(outcome) => {
                     runner.execution.limits.push(format!(
-                        "recovery: the request that tests it was refused with {text:?}"
+                        "recovery: the cluster refused detsim's probe request with {text:?}"
                     ));
                     return Ok(false);
                 }

@@ -95,7 +95,7 @@ pub fn copy(
             }
         };
         let durable =
-            durable.map_err(|why| Stop::Impossible(format!("it cannot be done: {why}")))?;
+            durable.map_err(|why| Stop::Impossible(format!("the copy is impossible: {why}")))?;
         runner.pass(durable.since(runner.world.now()))?;
     }
     Ok(())
@@ -108,7 +108,11 @@ fn saved(runner: &Runner<'_>, name: &str) -> Result<OpId, Stop> {
             && operation.reply().is_some()
     });
     let saved = saves.max_by_key(|it| it.completed);
-    let none = || Stop::Harness(format!("no snapshot {name} was saved"));
+    let none = || {
+        Stop::Harness(format!(
+            "no snapshot named {name} was saved: an earlier `save {name}` must succeed"
+        ))
+    };
     saved.map(|operation| operation.id).ok_or_else(none)
 }
 

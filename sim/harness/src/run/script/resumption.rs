@@ -54,7 +54,8 @@ pub fn expect_resumption(
             break;
         } else if period.end >= until {
             return Err(Stop::CutShort(
-                "the scenario's client cannot read the registrations: does it need a new `login`?"
+                "the scenario's client cannot read the keys that the applications register: it \
+                 may need a new `login`"
                     .to_owned(),
             ));
         }
@@ -101,7 +102,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         let has_run = cluster[host].is_up() || history.own_exits().any(|it| it.member == host);
         if !cluster[host].is_app() || !has_run {
             return Err(Stop::Impossible(format!(
-                "{} is no running application",
+                "{} is not a running application",
                 cluster[host].name
             )));
         }
@@ -112,7 +113,8 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         .any(|it| it.unread.is_some() && it.host.is_some_and(|it| hosts.contains(&it)))
     {
         return Err(Stop::CutShort(
-            "what an application does is unknown, because its calls cannot be decoded".to_owned(),
+            "the application's activity cannot be checked, because detsim cannot decode its calls"
+                .to_owned(),
         ));
     }
     let matters = |host: MemberIndex| cluster[host].is_in_configuration();
@@ -122,7 +124,9 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
         .undisturbed_since(now, matters)
         .filter(|_| cluster.select(|it| it.is_in_configuration() && !it.is_up()).is_empty());
     let calm = calm.ok_or_else(|| {
-        Stop::Impossible("a fault is still active, or a member is down: `heal` first".to_owned())
+        Stop::Impossible(
+            "a fault is still active, or a member is down: add `heal` before this line".to_owned(),
+        )
     })?;
     // An application that exits and is restarted again and again has not recovered.
     let stops = history.imposed_restarts();

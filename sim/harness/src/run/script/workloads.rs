@@ -85,7 +85,7 @@ impl Workloads {
             let numbered = (2..).map(|number| format!("{number}{prefix}"));
             let mut all = std::iter::once(prefix.clone()).chain(numbered);
             let fresh = all.find(|it| self.prefixes.insert(it.clone()));
-            *prefix = fresh.expect("numbers do not end");
+            *prefix = fresh.expect("there is always an unused number");
         }
         settings
     }
@@ -113,7 +113,7 @@ impl Workloads {
         let defects = runner.world.known_defects();
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
             if defects.iter().all(|it| it.name != name) {
-                let what = format!("`{name}`: it is not a known defect of these servers");
+                let what = format!("`{name}`: these servers have no known bug of that name");
                 runner.execution.limits.push(what);
             }
         }
@@ -121,7 +121,8 @@ impl Workloads {
             runner.world.releases().into_iter().flatten().filter(|it| it.minor > NEWEST_MINOR);
         let inherited = newer.map(|release| {
             format!(
-                "etcd {release} is taken to have the defects that 3.{NEWEST_MINOR} has not fixed."
+                "etcd {release} is assumed to have the known bugs that 3.{NEWEST_MINOR} has not \
+                 fixed."
             )
         });
         let has_lost_power = !runner.history.facts().processes.power_losses.is_empty();
@@ -153,8 +154,8 @@ fn resolve_kv(
     }
     if settings.has("clients") {
         if given.settings.has("rate") {
-            let why =
-                "`workload kv` takes `rate=` for an open loop, or `clients=` for a closed one";
+            let why = "`workload kv` accepts either `rate=` (an open loop) or `clients=` (a closed \
+                 loop): remove one of them";
             return Err(Stop::Impossible(why.to_owned()));
         }
         settings.0.retain(|(name, _)| name != "rate");

@@ -55,7 +55,10 @@ pub fn adopt(runner: &mut Runner<'_>, member: MemberIndex, paths: &str) -> Resul
     if reload(runner, member)? {
         apply(runner, member)
     } else {
-        Err(Stop::Impossible("no `disk-file` has written that unit or manifest".to_owned()))
+        Err(Stop::Impossible(
+            "the unit or manifest in `files=` does not exist: write it with `disk-file` first"
+                .to_owned(),
+        ))
     }
 }
 
@@ -106,7 +109,10 @@ pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     for file in environment.clone() {
         texts.extend(runner.sidecars()?.read_files(&file, member));
     }
-    let read = runner.supervisors.read_launcher.ok_or_else(|| "no reader is registered".to_owned());
+    let read = runner
+        .supervisors
+        .read_launcher
+        .ok_or_else(|| "this program has registered no reader of units and manifests".to_owned());
     let flags = read
         .and_then(|read| read(&path, &texts))
         .map_err(|why| cannot(runner, format!("start etcd from {path}: {why}")))?;

@@ -13,9 +13,10 @@ pub fn answer(
 ) -> Option<(u8, &'static str)> {
     let tool = ["kubectl", "crictl"].into_iter().find(|tool| line.starts_with(tool))?;
     let has = |words: &[&str]| line.split_whitespace().any(|word| words.contains(&word));
-    runner
-        .omissions
-        .leave_out(&tool, "is not simulated, so it answered by the state of etcd alone");
+    runner.omissions.leave_out(
+        &tool,
+        "is not simulated, so its output was derived from the state of etcd alone",
+    );
     Some(match tool {
         "crictl" if has(&["ps", "pods"]) && !runner.cluster[member].is_up() => (0, ""),
         "crictl" if has(&["ps", "pods"]) => {

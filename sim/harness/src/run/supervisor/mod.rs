@@ -93,7 +93,11 @@ pub fn add_probe(
     settings: &Settings,
 ) -> Result<(), Stop> {
     if runner.supervisors.policy(member).kind != Kind::Kubelet {
-        return Err(Stop::Impossible("it must follow `supervise` with `by=kubelet`".to_owned()));
+        return Err(Stop::Impossible(
+            "`http-probe` needs an earlier `supervise` statement with `by=kubelet` for this \
+             member"
+                .to_owned(),
+        ));
     }
     let mut probe = Probe::of(settings);
     // A kubelet has finished the startup probe of a member that already serves.

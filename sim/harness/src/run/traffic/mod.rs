@@ -378,7 +378,11 @@ impl Traffic {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
             Owner::Script | Owner::Fault | Owner::Watch => {}
             Owner::Reconnect => {
-                let failover = self.client_table.failover.as_mut().expect("it has asked for this");
+                let failover = self
+                    .client_table
+                    .failover
+                    .as_mut()
+                    .expect("only clients that fail over reconnect");
                 failover.reconnected(record.member, outcome, record.completed);
             }
             Owner::Slot { workload, slot }

@@ -76,10 +76,10 @@ pub const LOCK: Entry = Entry {
 pub const ELECTION: Entry = Entry {
     name: "election",
     needs: &[],
-    meaning: "clients campaign, proclaim and resign by etcd's recipe, and others observe",
+    meaning: "clients campaign, proclaim and resign as in etcd's election recipe; others observe",
     parameters: &[
         CLIENTS,
-        parameter("observers", Count, "2", "how many clients observe"),
+        parameter("observers", Count, "2", "number of observing clients"),
         parameter("elections", Count, "1", "number of elections"),
         parameter("prefix", Text, "elect", "prefix of keys and values"),
         TTL,

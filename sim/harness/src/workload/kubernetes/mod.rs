@@ -29,7 +29,7 @@ use super::{Clients, Pace, Workload, parameter, send, wake_within};
 pub const ENTRY: Entry = Entry {
     name: "kubernetes",
     needs: &[],
-    meaning: "writers, informers, compactors and leader election as Kubernetes has them",
+    meaning: "Kubernetes-style writers, informers, compactors and leader election",
     parameters: &[
         parameter("writers", Count, "4", "clients that create, change and delete objects"),
         parameter("rate", Rate, "60/s", "operations per second of all writers together"),

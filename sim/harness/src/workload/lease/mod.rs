@@ -27,10 +27,10 @@ use super::{Clients, Workload, parameter, refusal, send, should_retry};
 pub const ENTRY: Entry = Entry {
     name: "lease",
     needs: &[],
-    meaning: "clients grant leases, attach keys, renew, and revoke or let expire",
+    meaning: "clients grant leases, attach keys, renew them, and revoke them or let them expire",
     parameters: &[
         parameter("clients", Count, "4", "number of clients"),
-        parameter("keys", Count, "4", "how many keys each client has"),
+        parameter("keys", Count, "4", "number of keys per client"),
         parameter("prefix", Text, "l", "prefix of keys and values"),
         parameter("ttl", Span, "2s..10s", "lease TTL, in whole seconds; short ones are likelier"),
         parameter(

@@ -23,12 +23,7 @@ pub const ENTRY: Entry = Entry {
         parameter("clients", Count, "5", "number of clients"),
         parameter("rate", Rate, "60/s", "requests per second of all clients together"),
         parameter("prefix", Text, "s", "key prefix"),
-        parameter(
-            "elements",
-            Count,
-            "100",
-            "how many elements are added to a set before a new set is started",
-        ),
+        parameter("elements", Count, "100", "number of elements in a set before a new set begins"),
         parameter("reads", Percent, "35%", "share of operations that read"),
         parameter("local", Percent, "10%", "share of reads that are serializable"),
         parameter(

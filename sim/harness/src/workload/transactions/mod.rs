@@ -27,7 +27,7 @@ const FORMS: Parameter = parameter(
     "forms",
     Words(&["two-phase", "native"]),
     "two-phase,native",
-    "how transactions are done",
+    "one request (`native`), or a read and a guarded write",
 );
 const LOCAL: Parameter =
     parameter("local", Percent, "10%", "share of read-only transactions that are serializable");

@@ -209,7 +209,11 @@ impl fmt::Display for Baseline {
             write!(out, "; no fault outlasts their TTL of {} s", ttl.as_secs())?;
         }
         if let Some(length) = self.outlasted {
-            write!(out, "; what still runs after {} s is taken for a service", length.as_secs())?;
+            write!(
+                out,
+                "; an application that still runs after {} s is treated as a service",
+                length.as_secs()
+            )?;
         }
         self.lifetimes
             .iter()

@@ -59,14 +59,14 @@ fn a_wrong_action_is_named() {
     for (action, why) in [
         ("kill n9", "cannot inject `kill n9`: "),
         ("run 1s", "cannot inject `run 1s`: "),
-        ("kill follower", "`kill follower`, which had no eligible target"),
+        ("kill follower", "`kill follower`, but that fault had no eligible target"),
     ] {
         let text = failure(async |cluster| Ok(cluster.inject(action)?));
         assert!(text.contains(why), "{text}");
     }
     let outside = Test::new("cluster n1\nstart all\nwait 1s");
     let failure = outside.run(one(async |cluster| Ok(cluster.inject("kill n1")?))).unwrap_err();
-    assert!(failure.to_string().contains("not in a `run`"), "{failure}");
+    assert!(failure.to_string().contains("only during a `run`"), "{failure}");
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn across_stores(
     // After `--force-new-cluster`, the recorded roles of the members do not belong to one log.
     let is_forced = stores[0].calls.internals.is_none();
     match checker {
-        Checker::Restores => Some(restores::check(history, internals, (stores, &timelines()))),
+        Checker::Restores => Some(restores::check(history, internals, stores, &timelines())),
         Checker::App if !history.apps.is_empty() => {
             let timelines = timelines();
             let of_programs = Served::all(history).into_iter().map(|store| {
@@ -288,7 +288,7 @@ impl<'a> Subject<'a> {
                 let log = self.progress();
                 answers::check(
                     self.store,
-                    &answers::Known::of(history, (timeline(), log), floors(), health),
+                    &answers::Known::of(history, timeline(), log, floors(), health),
                 )
             }
             Checker::Authorization => authorization::check(history, internals, health),

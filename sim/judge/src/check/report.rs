@@ -125,7 +125,8 @@ impl Report {
         &mut self,
         history: &History,
         rule: Rule,
-        (member, at): (MemberIndex, Time),
+        member: MemberIndex,
+        at: Time,
         fact: &str,
     ) {
         let text =

@@ -465,7 +465,7 @@ impl Model {
         };
         let lease = if put.ignore_lease { old_lease } else { put.lease };
         let prev_kv = before.filter(|_| put.prev_kv).cloned();
-        self.store.put((&put.key, found), value, lease, self.revision + 1);
+        self.store.put(&put.key, found, value, lease, self.revision + 1);
         self.leases.reattach(&put.key, old_lease, lease);
         prev_kv
     }

@@ -105,7 +105,7 @@ mod tests {
             let key = Blob::text(&format!("q/{}", revision * 37 % 101));
             match store.find(&key) {
                 Some(_) if revision % 3 == 0 => store.delete(&key, revision),
-                found => store.put((&key, found), Blob::default(), 0, revision),
+                found => store.put(&key, found, Blob::default(), 0, revision),
             }
             for (sort_order, max_create_revision) in [
                 (SortOrder::Ascend, 0),

@@ -138,7 +138,8 @@ impl Store {
     /// Sets a key at a revision. `found` is the result of `find` for the key.
     pub fn put(
         &mut self,
-        (key, found): (&Blob, Option<KeyNumber>),
+        key: &Blob,
+        found: Option<KeyNumber>,
         value: Blob,
         lease: i64,
         revision: i64,

@@ -202,7 +202,7 @@ impl<'a> Health<'a> {
     }
 
     /// The time in `from..=to` at which a member started or installed a snapshot, if it did.
-    pub(super) fn loaded(&self, member: MemberIndex, (from, to): (Time, Time)) -> Option<Time> {
+    pub(super) fn loaded(&self, member: MemberIndex, from: Time, to: Time) -> Option<Time> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|it| it.1)

@@ -64,7 +64,8 @@ impl Health<'_> {
         &self,
         member: MemberIndex,
         needs: Needs,
-        (mut from, length): (Time, Duration),
+        mut from: Time,
+        length: Duration,
     ) -> Time {
         let [faults, overloads] = self.excuses(member, needs);
         // A fault restarts the count, but overload only pauses it.
@@ -222,7 +223,7 @@ fn noticeable(health: &Health<'_>, cause: &Window) -> Time {
 }
 
 /// Whether a cause can bring about an election in `from..=to`. A member that stays down cannot.
-fn can_depose(cause: &Window, (from, to): (Time, Time)) -> bool {
+fn can_depose(cause: &Window, from: Time, to: Time) -> bool {
     let is_recent = |at| (from..=to).contains(&at);
     match cause.exemption {
         Exemption::Starting | Exemption::MemberDown => {
@@ -285,7 +286,7 @@ fn without_leader(
     served: &Served,
 ) -> Vec<Excuse> {
     let cause_at =
-        |at: Time| causes.iter().rfind(|it| can_depose(it, (at.before(recovery(health, at)), at)));
+        |at: Time| causes.iter().rfind(|it| can_depose(it, at.before(recovery(health, at)), at));
     let started = health.history.facts().processes.starts(served.member).next();
     let (mut all, mut is_excused) = (Vec::new(), false);
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {

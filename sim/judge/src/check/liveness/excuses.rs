@@ -77,7 +77,7 @@ fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver
     }
     match allowed {
         Some(allowed) if needs == Needs::Leader => health.postponement(operation, allowed, until),
-        Some(allowed) if health.healthy_for(member, needs, (from, allowed)) < until => None,
+        Some(allowed) if health.healthy_for(member, needs, from, allowed) < until => None,
         _ => health.excuse(member, needs, (from, until)),
     }
 }
@@ -302,8 +302,7 @@ fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Optio
     let Operation { ref call, member, invoked, completed, ref outcome, .. } = *obligation.operation;
     let bounds = &health.bounds;
     outcome.as_ref().filter(|outcome| call.is_proposal() && is_timeout(outcome))?;
-    let installed =
-        health.loaded(member, (invoked, completed.min(invoked.after(bounds.round()))))?;
+    let installed = health.loaded(member, invoked, completed.min(invoked.after(bounds.round())))?;
     (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
 

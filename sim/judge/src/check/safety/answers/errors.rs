@@ -141,7 +141,8 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
             < known.health.healthy_for(
                 member,
                 Needs::Quorum,
-                (login.completed, known.health.bounds.election()),
+                login.completed,
+                known.health.bounds.election(),
             );
     let age = operation.completed.since(login.invoked);
     require!(
@@ -149,7 +150,7 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
             || has_waited
             || is_signed
             || age.as_secs() + 1 >= history.settings.auth_token_ttl_s
-            || may_lose_tokens(known, operation.member, (login.invoked, operation.completed))
+            || may_lose_tokens(known, operation.member, login.invoked, operation.completed)
             || may_lack_token(history, operation),
         "the token from op {} had neither expired nor been revoked",
         login.id.0
@@ -159,12 +160,12 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
 
 /// Whether a member may have lost its tokens, because it installed a snapshot or its clock was
 /// wrong.
-fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, (from, to): (Time, Time)) -> bool {
+fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time) -> bool {
     if known.health.internals.is_none() {
         return known.health.excuse(member, Needs::Quorum, (from, to)).is_some();
     }
     let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
-    known.health.loaded(member, (from, to.after(TIMER_DELAY))).is_some()
+    known.health.loaded(member, from, to.after(TIMER_DELAY)).is_some()
         || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
 }
 

@@ -33,7 +33,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         // The checker `leases` checks the remaining TTLs.
         &Body::LeaseKeepAlive { id, ttl_s } => lease(known, operation, id, ttl_s),
         Body::LeaseTimeToLive { id, ttl_s, granted_ttl_s, keys } => {
-            time_to_live(known, operation, (*id, *ttl_s, *granted_ttl_s), keys)
+            time_to_live(known, operation, *id, *ttl_s, *granted_ttl_s, keys)
         }
         Body::LeaseLeases { ids } => leases(known, operation, ids),
         Body::Members { added, members } => member_list(known, operation, *added, members),
@@ -386,7 +386,9 @@ fn acquired(
 fn time_to_live(
     known: &Known<'_>,
     operation: &Operation,
-    (id, ttl_s, granted_ttl_s): (i64, i64, i64),
+    id: i64,
+    ttl_s: i64,
+    granted_ttl_s: i64,
     keys: &[Blob],
 ) -> Fit {
     let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });

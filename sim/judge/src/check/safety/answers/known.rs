@@ -48,7 +48,8 @@ pub(in crate::check) struct Known<'a> {
 impl<'a> Known<'a> {
     pub fn of(
         history: &'a History,
-        (timeline, log): (Option<&'a Timeline>, Option<&'a Progress<'a>>),
+        timeline: Option<&'a Timeline>,
+        log: Option<&'a Progress<'a>>,
         floors: &'a Floors<'a>,
         health: &'a Health<'a>,
     ) -> Known<'a> {
@@ -108,7 +109,7 @@ impl<'a> Known<'a> {
         let began = self.history.facts().processes.serving(operation);
         let known = self.health.internals.zip(began);
         let mut all = known
-            .map(|(internals, began)| roles(self.history, internals, (began, operation)))
+            .map(|(internals, began)| roles(self.history, internals, began, operation))
             .unwrap_or_default();
         // Once a process has served a linearizable request, it can no longer act on its states from
         // before that request.

@@ -224,26 +224,27 @@ impl<'a> Authorization<'a> {
             |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
         let minor = self.history.process_of(operation).and_then(|process| process.minor());
         if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
-            self.verify(case, (rule, what), &holds, report);
+            self.verify(case, rule, what, &holds, report);
         }
         match refusal {
             None if !needs.is_empty() => {
                 let holds = |users: &Users| callers.iter().any(|caller| may(users, *caller));
-                let rule = (Rule::NotAllowed, "was served without permission");
-                if self.verify(case, rule, &holds, report) {
+                let what = "was served without permission";
+                if self.verify(case, Rule::NotAllowed, what, &holds, report) {
                     self.judge_login(case, &needs, report);
                 }
             }
             Some(DENIED) if is_known_in_full(&operation.call) => {
                 let holds = |users: &Users| callers.iter().any(|caller| !may(users, *caller));
-                let rule = (Rule::Denied, "was denied despite having permission");
-                self.verify(case, rule, &holds, report);
+                let what = "was denied despite having permission";
+                self.verify(case, Rule::Denied, what, &holds, report);
             }
             Some(DENIED) => {
                 let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
                 self.verify(
                     case,
-                    (Rule::Denied, "was denied, although root may do anything"),
+                    Rule::Denied,
+                    "was denied, although root may do anything",
                     &holds,
                     report,
                 );
@@ -254,7 +255,8 @@ impl<'a> Authorization<'a> {
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 self.verify(
                     Case { from: self.known_by(operation).min(from), ..case },
-                    (Rule::Denied, "was refused because the request named no user"),
+                    Rule::Denied,
+                    "was refused because the request named no user",
                     &holds,
                     report,
                 );
@@ -297,7 +299,8 @@ impl<'a> Authorization<'a> {
     fn verify(
         &self,
         case: Case<'_>,
-        (rule, what): (Rule, &str),
+        rule: Rule,
+        what: &str,
         holds: &dyn Fn(&Users) -> bool,
         report: &mut Report,
     ) -> bool {

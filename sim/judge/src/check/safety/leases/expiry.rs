@@ -29,10 +29,9 @@ pub(super) fn check(
     report: &mut Report,
 ) {
     for lifetime in lifetimes {
-        lifetime
-            .sightings
-            .iter()
-            .for_each(|sighting| check_sighting(lifetime, sighting, health, report));
+        for sighting in &lifetime.sightings {
+            check_sighting(lifetime, sighting, health, report);
+        }
     }
     let Some((from, operation, listed)) = last_list(history) else { return };
     let sighting = Sighting { operation, what: "still lists the lease" };

@@ -61,7 +61,7 @@ impl Lifetime<'_> {
         let doubtful = doubtful.map(|op| {
             let ended =
                 health.history.facts().processes.ends(op.member).find(|at| op.completed <= *at);
-            let given_up = health.healthy_for(op.member, Needs::Quorum, (op.completed, timeout));
+            let given_up = health.healthy_for(op.member, Needs::Quorum, op.completed, timeout);
             ended.map_or(given_up, |at| given_up.min(at.after(IN_FLIGHT + timeout)))
         });
         sure.chain(doubtful).max().unwrap_or(Time::NEVER)

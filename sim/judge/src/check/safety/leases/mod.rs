@@ -69,9 +69,9 @@ pub(in crate::check) fn check(
     for lifetime in &lifetimes {
         renewals += lifetime.renewals.len();
         ends += lifetime.ends.len();
-        early(lifetime, (&clocks, &terms, health), &mut report);
+        early(lifetime, &clocks, &terms, health, &mut report);
         resurrected(lifetime, &terms, health, &mut report);
-        check_replies(lifetime, (&clocks, &terms, health), &attachments, &mut report);
+        check_replies(lifetime, &clocks, &terms, health, &attachments, &mut report);
     }
     if let Some(log) = log {
         logged::Logged { log, clocks: &clocks, terms: &terms, health }
@@ -137,7 +137,9 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
 /// Checks that the lease does not expire early, and that a new or restarted leader knows it.
 fn early(
     lifetime: &Lifetime<'_>,
-    (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
+    clocks: &Clocks,
+    terms: &Terms,
+    health: &Health<'_>,
     report: &mut Report,
 ) {
     let may_lack_grant = |answer: &Operation| terms.may_lack_grant(lifetime.renewals[0], answer);
@@ -146,8 +148,8 @@ fn early(
     report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
     for end in &lifetime.ends {
         let operation = end.operation;
-        if lifetime.revokes.iter().any(|it| {
-            !operation.precedes(it) && !terms.was_applied_before(it, lifetime.renewals[0])
+        if lifetime.revokes.iter().any(|revoke| {
+            !operation.precedes(revoke) && !terms.was_applied_before(revoke, lifetime.renewals[0])
         }) {
             continue;
         }
@@ -255,7 +257,9 @@ fn resurrected(lifetime: &Lifetime<'_>, terms: &Terms, health: &Health<'_>, repo
 /// Checks the TTLs and keys that replies report for the lease.
 fn check_replies(
     lifetime: &Lifetime<'_>,
-    known @ (_, _, health): (&Clocks, &Terms, &Health<'_>),
+    clocks: &Clocks,
+    terms: &Terms,
+    health: &Health<'_>,
     attachments: &BTreeSet<(i64, &Blob)>,
     report: &mut Report,
 ) {
@@ -286,7 +290,9 @@ fn check_replies(
                     "reports that the lease was granted for {reported} s instead of {granted} s"
                 ),
             )),
-            Body::LeaseTimeToLive { ttl_s, .. } => remaining(lifetime, known, operation, *ttl_s),
+            Body::LeaseTimeToLive { ttl_s, .. } => {
+                remaining(lifetime, clocks, terms, health, operation, *ttl_s)
+            }
             _ => None,
         };
         if let Some((rule, fact)) = wrong {
@@ -305,7 +311,9 @@ fn check_replies(
 /// to its full TTL plus an election timeout, so it never shortens the lease.
 fn remaining(
     lifetime: &Lifetime<'_>,
-    (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
+    clocks: &Clocks,
+    terms: &Terms,
+    health: &Health<'_>,
     operation: &Operation,
     ttl_s: i64,
 ) -> Option<(Rule, String)> {

@@ -47,7 +47,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 health(page, &[], &mut report);
                 continue;
             };
-            let roles = internals.map(|it| roles(history, it, (began, page))).unwrap_or_default();
+            let roles = internals.map(|it| roles(history, it, began, page)).unwrap_or_default();
             let Body::Metrics(metrics) = &reply.body else {
                 health(page, &roles, &mut report);
                 continue;
@@ -59,7 +59,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             last = Some(scrape);
             tallies.check(scrape, began, is_simulated, &mut report);
             if let Some(state) = roles.first().filter(|it| it.leader != 0) {
-                renewals::check(history, scrape, (began, state.at), &mut report);
+                renewals::check(history, scrape, began, state.at, &mut report);
             }
             not_negative(scrape, &mut report);
             let answered = calls.iter().filter(|(_, process)| *process == Some(began));
@@ -163,7 +163,8 @@ fn revision<'a>(
 pub(super) fn roles<'a>(
     history: &History,
     internals: &'a Internals,
-    (began, operation): (Time, &Operation),
+    began: Time,
+    operation: &Operation,
 ) -> Vec<&'a RaftState> {
     let (member, mut from) = (operation.member, operation.invoked);
     if internals.is_inferred {

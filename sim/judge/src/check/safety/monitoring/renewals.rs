@@ -15,7 +15,8 @@ pub(crate) const UNAVAILABLE: &str =
 pub(super) fn check(
     history: &History,
     (page, metrics): Scrape<'_>,
-    (began, led): (Time, Time),
+    began: Time,
+    led: Time,
     report: &mut Report,
 ) {
     let Some(counted) = metrics.sum(UNAVAILABLE) else { return };

@@ -32,7 +32,7 @@ pub(in crate::check) fn check(
     match timeline {
         Some(timeline) => {
             for operation in &reads {
-                local_read(operation, (timeline, floors.before(operation)), &mut report);
+                local_read(operation, timeline, floors.before(operation), &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
             report.checked(&[Rule::WrongLocalRead], reads.len(), &what);
@@ -47,10 +47,10 @@ pub(in crate::check) fn check(
 }
 
 /// Checks that a reply shows the state at its revision, and that this revision was committed.
-fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Report) {
+fn local_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
     let wrong = match completion(operation) {
-        Completion::Answered(reply) => answered(operation, reply, known),
-        Completion::Refused(refusal) => refused(operation, refusal, known),
+        Completion::Answered(reply) => answered(operation, reply, timeline, floor),
+        Completion::Refused(refusal) => refused(operation, refusal, timeline, floor),
         Completion::Failed | Completion::Unknown => None,
     };
     if let Some(text) = wrong {
@@ -63,7 +63,8 @@ fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Rep
 fn answered(
     operation: &Operation,
     reply: &Reply,
-    (timeline, floor): (&Timeline, Floor),
+    timeline: &Timeline,
+    floor: Floor,
 ) -> Option<String> {
     let call = &operation.call;
     let revision = reply.header.revision;
@@ -92,7 +93,8 @@ fn answered(
 fn refused(
     operation: &Operation,
     refusal: Refusal,
-    (timeline, floor): (&Timeline, Floor),
+    timeline: &Timeline,
+    floor: Floor,
 ) -> Option<String> {
     let requested = Vec::from_iter(ranges(&operation.call).map(|range| range.revision));
     let newest = floor.revision.max(1);

@@ -31,7 +31,8 @@ use crate::check::white_box::replicas::Hashed;
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
-    (stores, timelines): (&[Store<'_>], &[Option<&Timeline>]),
+    stores: &[Store<'_>],
+    timelines: &[Option<&Timeline>],
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
     let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?.0)));
@@ -49,7 +50,7 @@ pub(in crate::check) fn check(
     }
     for restored in &history.restored {
         let from = origin(history, restored, &owners);
-        revision_at_index(history, restored.saved, from, (stores, timelines), &mut report);
+        revision_at_index(history, restored.saved, from, stores, timelines, &mut report);
         if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
             content(history, restored, timeline, &mut report);
         }
@@ -197,7 +198,8 @@ fn revision_at_index(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
-    (stores, timelines): (&[Store<'_>], &[Option<&Timeline>]),
+    stores: &[Store<'_>],
+    timelines: &[Option<&Timeline>],
     report: &mut Report,
 ) {
     let save = history.operation(op);

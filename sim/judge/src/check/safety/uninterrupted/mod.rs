@@ -149,7 +149,7 @@ impl<'a> Uninterrupted<'a> {
                 == (application.term, application.revision, application.digest);
             if !is_same {
                 let differs =
-                    replicas::difference(&other.history, &other.internals, (first, application));
+                    replicas::difference(&other.history, &other.internals, first, application);
                 let what = format!(
                     "entry {} had been applied before the crash, and leads to a different state \
                      after it: {differs}",

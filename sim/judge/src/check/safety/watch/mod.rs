@@ -79,7 +79,7 @@ pub(in crate::check) fn check(
         }
         if let Some(leaders) = &leaders {
             let slow = slow_reader(health, operation);
-            ended += usize::from(leaders.check((operation, watch), received, slow, &mut report));
+            ended += usize::from(leaders.check(operation, watch, received, slow, &mut report));
         }
     }
     report.checked(
@@ -97,7 +97,7 @@ pub(in crate::check) fn check(
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
     if history.external.is_some() {
-        report_external(history, &silent, (events, has_undelivered), &mut report);
+        report_external(history, &silent, events, has_undelivered, &mut report);
     }
     report.finish()
 }
@@ -134,7 +134,8 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
 fn report_external(
     history: &History,
     silent: &[Obligation<'_>],
-    (events, has_undelivered): (usize, bool),
+    events: usize,
+    has_undelivered: bool,
     report: &mut Report,
 ) {
     if let Some(first) = silent.first().map(|overdue| overdue.describe(history)) {

@@ -71,7 +71,8 @@ impl<'a> Leaders<'a> {
     /// whether it ended with `no leader`.
     pub fn check(
         &self,
-        (operation, watch): (&Operation, &Watch),
+        operation: &Operation,
+        watch: &Watch,
         received: &[&Watched],
         slow: Option<Waiver>,
         report: &mut Report,

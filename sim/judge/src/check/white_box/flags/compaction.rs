@@ -41,7 +41,7 @@ impl FlagChecker<'_> {
         };
         for entry in log.own().iter().filter(|entry| entry.op.is_none()) {
             if let Some(revision) = compacts(entry) {
-                self.is_not_early(retention, (entry, revision), log, report);
+                self.is_not_early(retention, entry, revision, log, report);
             }
         }
         self.is_not_missed(retention, log, report);
@@ -50,7 +50,8 @@ impl FlagChecker<'_> {
     fn is_not_early(
         &self,
         retention: Retention,
-        (&Committed { at, index, .. }, revision): (&Committed, i64),
+        &Committed { at, index, .. }: &Committed,
+        revision: i64,
         log: &Progress<'_>,
         report: &mut Report,
     ) {
@@ -103,7 +104,8 @@ impl FlagChecker<'_> {
                     return report.blame_member(
                         self.history,
                         Rule::CompactionMissed,
-                        (member, end),
+                        member,
+                        end,
                         &text,
                     );
                 }

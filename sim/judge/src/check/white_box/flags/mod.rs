@@ -115,7 +115,8 @@ impl FlagChecker<'_> {
                 return report.blame_member(
                     self.history,
                     Rule::SnapshotMissed,
-                    (now.member, now.at),
+                    now.member,
+                    now.at,
                     &text,
                 );
             }
@@ -142,7 +143,8 @@ impl FlagChecker<'_> {
                 return report.blame_member(
                     self.history,
                     Rule::CatchupCut,
-                    (now.member, now.at),
+                    now.member,
+                    now.at,
                     &text,
                 );
             }
@@ -169,7 +171,8 @@ impl FlagChecker<'_> {
                     report.blame_member(
                         self.history,
                         Rule::NoPreVote,
-                        (state.member, state.at),
+                        state.member,
+                        state.at,
                         &text,
                     );
                 }

@@ -45,7 +45,7 @@ impl FlagChecker<'_> {
             };
             let login = &operations[login.0 as usize];
             if is_served(operation) {
-                self.has_not_expired(operation, (login, last), ttl, report);
+                self.has_not_expired(operation, login, last, ttl, report);
             }
             if let Some(last) = last.filter(|it| is_served(it))
                 && operation.completed.after(CLOCK_RESOLUTION) < last.invoked.after(ttl)
@@ -61,7 +61,8 @@ impl FlagChecker<'_> {
     fn has_not_expired(
         &self,
         operation: &Operation,
-        (login, last): (&Operation, Option<&Operation>),
+        login: &Operation,
+        last: Option<&Operation>,
         ttl: Duration,
         report: &mut Report,
     ) {

@@ -76,19 +76,19 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 }
                 _ => of(operation.member),
             };
-            refusals::check((history, internals), operation, text, states, &mut report);
+            refusals::check(history, internals, operation, text, states, &mut report);
         }
         let Some(reply) = operation.reply() else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
         let local =
             || local_states(history, internals, log, &acknowledged, operation, operation.member);
         if let Body::Status { is_learner, .. } = reply.body {
-            role(operation, (reply.header.member_id, is_learner), local(), &mut report);
+            role(operation, reply.header.member_id, is_learner, local(), &mut report);
         }
         let Body::Members { added, members } = &reply.body else { continue };
         judged += 1;
         let is_unlinked = is_unattributed(history, internals, operation);
-        listed((log, local(), is_unlinked), operation, (*added, members), &mut report);
+        listed(log, local(), is_unlinked, operation, *added, members, &mut report);
     }
     report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
     report.finish()
@@ -261,7 +261,8 @@ fn local_states<'a>(
 /// Checks that a member knows whether it is a learner.
 fn role(
     status: &Operation,
-    (id, is_learner): (u64, bool),
+    id: u64,
+    is_learner: bool,
     states: &[Configuration],
     report: &mut Report,
 ) {
@@ -274,9 +275,12 @@ fn role(
 
 /// Checks that a reply's member list is one of the states it may return.
 fn listed(
-    (log, local, is_unlinked): (&Log, &[Configuration], bool),
+    log: &Log,
+    local: &[Configuration],
+    is_unlinked: bool,
     operation: &Operation,
-    (added, members): (Option<u64>, &[MemberEntry]),
+    added: Option<u64>,
+    members: &[MemberEntry],
     report: &mut Report,
 ) {
     let until = operation.completed;

@@ -8,20 +8,21 @@ use crate::check::report::Report;
 use detsim_spec::errors::LEARNER;
 
 pub(super) fn check<'a>(
-    seen: (&History, &Internals),
+    history: &History,
+    internals: &Internals,
     operation: &Operation,
     text: &str,
     states: impl Fn() -> &'a [Configuration],
     report: &mut Report,
 ) {
-    if holds(seen, operation, text, &Members::default()).is_none() {
+    if holds(history, internals, operation, text, &Members::default()).is_none() {
         return;
     }
     report.count(&[Rule::FalseError], 1);
     // If only this request can have removed the member, that removal does not justify refusing the
     // request.
     let is_alone =
-        || seen.0.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
+        || history.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
     let is_own = |configuration: &Configuration| {
         matches!(operation.call, Call::MemberRemove { id }
             if configuration.change == Some(Change::Remove(id)))
@@ -29,7 +30,9 @@ pub(super) fn check<'a>(
             && is_alone()
     };
     if let Some(states @ [.., last]) = states().split(is_own).next()
-        && states.iter().all(|it| holds(seen, operation, text, &it.members) == Some(false))
+        && states
+            .iter()
+            .all(|it| holds(history, internals, operation, text, &it.members) == Some(false))
     {
         let fact = format!("failed with {text:?}, but the log implies {}", last.members.words());
         report.blame(Rule::FalseError, operation, fact);
@@ -38,7 +41,8 @@ pub(super) fn check<'a>(
 
 /// Whether an error is true for this member list; `None` if the error is not about members.
 fn holds(
-    (history, internals): (&History, &Internals),
+    history: &History,
+    internals: &Internals,
     operation: &Operation,
     text: &str,
     members: &Members,

@@ -79,10 +79,10 @@ impl Raft<'_> {
             let process = (fact.member, fact.incarnation);
             match &fact.event {
                 RaftEvent::Configured { index, voters, learners } => {
-                    self.configured(&mut known, fact, (*index, voters, learners));
+                    self.configured(&mut known, fact, *index, voters, learners);
                 }
                 RaftEvent::Loaded { index, voters, learners } => {
-                    self.loaded(&mut known, fact, (*index, voters, learners));
+                    self.loaded(&mut known, fact, *index, voters, learners);
                 }
                 RaftEvent::Acknowledged { to, term, index, .. } => {
                     let whose = (fact.cluster, *term, *to, fact.identity);
@@ -114,7 +114,7 @@ impl Raft<'_> {
                         }
                     };
                     if !configured.decides(fact.at, counts) {
-                        self.not_decided(configured, fact, (*term, *index, *durable), counts);
+                        self.not_decided(configured, fact, *term, *index, *durable, counts);
                     }
                     if entry_term != term {
                         let text = format!(
@@ -135,7 +135,9 @@ impl Raft<'_> {
         &mut self,
         known: &mut Quorums<'a>,
         fact: &RaftFact,
-        (index, voters, learners): (u64, &'a [u64], &'a [u64]),
+        index: u64,
+        voters: &'a [u64],
+        learners: &'a [u64],
     ) {
         let before = known.enter(fact, voters, learners);
         let both = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
@@ -153,7 +155,7 @@ impl Raft<'_> {
         let key = (fact.cluster, index);
         let given = (voters, learners, fact.member);
         let agreed = *known.agreed.entry(key).or_insert(given);
-        self.agree(fact, (index, voters, learners), agreed);
+        self.agree(fact, index, voters, learners, agreed);
     }
 
     /// Checks that a loaded database has the configuration of the last change up to its index. That
@@ -162,19 +164,23 @@ impl Raft<'_> {
         &mut self,
         known: &mut Quorums<'a>,
         fact: &RaftFact,
-        (index, voters, learners): (u64, &'a [u64], &'a [u64]),
+        index: u64,
+        voters: &'a [u64],
+        learners: &'a [u64],
     ) {
         known.enter(fact, voters, learners);
         let before = (fact.cluster, 0)..=(fact.cluster, index);
         if let Some((_, agreed)) = known.agreed.range(before).next_back() {
-            self.agree(fact, (index, voters, learners), *agreed);
+            self.agree(fact, index, voters, learners, *agreed);
         }
     }
 
     fn agree(
         &mut self,
         fact: &RaftFact,
-        (index, voters, learners): (u64, &[u64], &[u64]),
+        index: u64,
+        voters: &[u64],
+        learners: &[u64],
         (others, other_learners, by): ReportedConfiguration<'_>,
     ) {
         if (others, other_learners) != (voters, learners) {
@@ -227,7 +233,9 @@ impl Raft<'_> {
         &mut self,
         configured: Configured<'_>,
         fact: &RaftFact,
-        (term, index, durable): (u64, u64, u64),
+        term: u64,
+        index: u64,
+        durable: u64,
         counts: impl Fn(u64) -> bool,
     ) {
         let held: Vec<_> =

@@ -106,7 +106,8 @@ pub(super) fn explain(
     history: &History,
     internals: &Internals,
     differences: &[Difference],
-    (known, applied): (&Applied, &Applied),
+    known: &Applied,
+    applied: &Applied,
 ) -> String {
     let who = describe::member(history, applied.member);
     let other = match known.member == applied.member {
@@ -114,7 +115,7 @@ pub(super) fn explain(
         false => describe::member(history, known.member),
     };
     let since = since(internals, applied);
-    let what = what(history, internals, differences, (known, applied));
+    let what = what(history, internals, differences, known, applied);
     format!("{who} differs from {other} since {since}, in {what}")
 }
 
@@ -140,7 +141,8 @@ fn what(
     history: &History,
     internals: &Internals,
     differences: &[Difference],
-    (known, applied): (&Applied, &Applied),
+    known: &Applied,
+    applied: &Applied,
 ) -> String {
     let is_later = |cluster: u64, index: u64| cluster == applied.cluster && index >= applied.index;
     let of = |member: MemberIndex| {

@@ -20,13 +20,15 @@ pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &m
         let mut model = Model::of(history);
         entries.iter().for_each(|entry| drop(replay.apply(&mut model, entry)));
     }
-    check((history, internals), (&entries, &replay.refused_expiries), health, report);
+    check(history, internals, &entries, &replay.refused_expiries, health, report);
 }
 
 /// Checks the expiries in a complete log. Members have refused those at the indexes `refused`.
 pub(super) fn check(
-    (history, internals): (&History, &Internals),
-    (log, refused): (&[&Committed], &[u64]),
+    history: &History,
+    internals: &Internals,
+    log: &[&Committed],
+    refused: &[u64],
     health: &Health<'_>,
     report: &mut Report,
 ) {

@@ -68,11 +68,12 @@ pub(in crate::check) fn check(
 pub(in crate::check) fn difference(
     history: &History,
     internals: &Internals,
-    pair: (&Applied, &Applied),
+    known: &Applied,
+    applied: &Applied,
 ) -> String {
     let health = Health::of(history, None, &[]);
     let found = against_model(history, internals, &health, &mut Report::new(Checker::Replicas));
-    differences::explain(history, internals, &found.differences, pair)
+    differences::explain(history, internals, &found.differences, known, applied)
 }
 
 /// The result of a successful HashKV request.
@@ -167,7 +168,7 @@ fn digests(
             members: vec![applied.member, known.member],
             at: applied.at,
         };
-        let text = differences::explain(history, internals, differences, (known, applied));
+        let text = differences::explain(history, internals, differences, known, applied);
         report.find(Rule::ReplicaDivergence, evidence, text);
     }
     report.checked(
@@ -237,7 +238,7 @@ fn against_model(
                 }
             }
         }
-        expiries::check((history, internals), (log, &replay.refused_expiries), health, report);
+        expiries::check(history, internals, log, &replay.refused_expiries, health, report);
         revisions += compare_revisions(history, internals, cluster, &after, &mut found.revisions);
     }
     report.checked(

@@ -87,7 +87,7 @@ struct Process<'a> {
 
 impl Process<'_> {
     fn find(&self, rule: Rule, sample: &ResourceSample, what: &str, report: &mut Report) {
-        report.blame_member(self.history, rule, (sample.member, sample.at), what);
+        report.blame_member(self.history, rule, sample.member, sample.at, what);
     }
 
     /// Checks that the in-memory log keeps only the configured catch-up entries below the

@@ -15,22 +15,25 @@ pub const PARAMETERS: [Parameter; 9] = [
     parameter("restart", ValueType::Duration, "restarts the program this long after it exits"),
     switch(
         "service",
-        "restarts it if a fault makes its start fail, and allows any exit code after SIGTERM",
+        "restarts the program if a fault makes its start fail, and allows any exit code after \
+         SIGTERM",
     ),
     switch(
         "kubernetes",
-        "it is `kube-apiserver`: adds its flags, and gives each other application a `KUBECONFIG`",
+        "runs the program as `kube-apiserver`, and gives all other applications a `KUBECONFIG`",
     ),
     switch(
         "store",
-        "it serves etcd's API on port 2379, and gets all workloads and requests in place of members",
+        "sends all requests to the program instead of the members; it must serve etcd's API on \
+         port 2379",
     ),
-    parameter("cpus", ValueType::Count, "how many processors it sees in a simulated world"),
-    parameter("on", ValueType::Text, "the member on whose host it runs, as root"),
+    parameter("cpus", ValueType::Count, "how many CPUs the program sees in a simulation"),
+    parameter("on", ValueType::Text, "the member on whose host the program runs, as root"),
     parameter(
         "retry",
         ValueType::Duration,
-        "with `on=`: runs it again this long after a crash point or a power loss has ended it",
+        "with `on=`: restarts the program this long after a crash point or a power loss has ended \
+         it",
     ),
 ];
 

@@ -53,7 +53,7 @@ capabilities! {
     RangeStream "range-stream" "stream ranges";
     Http "http" "speak HTTP/1.1 to members";
     Detcd "detcd" "run detcd";
-    PlantedDefects "planted-defects" "plant defects";
+    PlantedDefects "planted-defects" "enable planted bugs";
 }
 
 impl Capability {

@@ -196,7 +196,7 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
         "existing",
         "whether the cluster is `new` or `existing`; `state` for short",
     ),
-    ("initial-cluster-token", "second", "tells clusters apart; `token` for short"),
+    ("initial-cluster-token", "second", "distinguishes clusters; `token` for short"),
     ("initial-election-tick-advance", "false", "fast-forwards election ticks at startup"),
     ("key-file", "server.key", "the key for clients"),
     ("listen-client-http-urls", "http://10.0.0.1:2381", "URLs to listen on for HTTP-only clients"),

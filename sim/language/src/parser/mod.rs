@@ -129,7 +129,8 @@ impl Reader {
                 self.sidecars.iter().find(|it| crate::apps::hosts_of(action).contains(&&it.0))
         {
             let what =
-                format!("{app} has the disk, links, clocks and power of {host}: name {host}");
+                format!("{app} shares the disk, links, clocks and power of {host}: name {host} \
+                    instead");
             return invalid(column, what);
         }
         self.parser.end().map(|()| statement)

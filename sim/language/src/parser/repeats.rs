@@ -40,7 +40,8 @@ impl Reader {
             _ => {
                 // Open an invalid `repeat` too, so that its `end` is no further error.
                 self.repeats.push(OpenRepeat { line, rounds: 1, statements });
-                let what = format!("`repeat` takes 1 to {ROUNDS_MAX} rounds; nested ones multiply");
+                let what = format!("`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested \
+                    loops multiply");
                 return parsed.and(invalid(column, what));
             }
         }

@@ -247,7 +247,7 @@ fn operation_settings_are_accepted_in_any_order() {
 fn misspelt_list_items_and_findings_get_suggestions() {
     refused(
         "nemesis partition shape=haves",
-        "test:2:19: `shape=` takes one or more of leader, halves, separated by commas, found `haves`; \
+        "test:2:19: `shape=` expects one or more of leader, halves, separated by commas, found `haves`; \
          did you mean `halves`?",
     );
     refused(
@@ -301,7 +301,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "expect n1 calling prefix=\"/a\"",
-        "test:2:8: only `registered` and `watching` take `prefix=`",
+        "test:2:8: only `registered` and `watching` accept `prefix=`",
     );
     refused("hael", "test:2:1: expected a statement, found `hael`; did you mean `heal`?");
     refused(
@@ -311,7 +311,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "partition n1 -> n2 class=heartbeat",
-        "test:2:20: `class=` takes a class of messages (all, heartbeats, appends, votes, \
+        "test:2:20: `class=` expects a class of messages (all, heartbeats, appends, votes, \
          read-index, snapshots), found `heartbeat`; did you mean `heartbeats`?",
     );
     refused(
@@ -324,19 +324,19 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
         "workload mixed client=8",
         "test:2:16: expected `clients=` or `rate=`, found `client=8`; did you mean `clients`?",
     );
-    refused("workload mixed rate=8", "test:2:16: `rate=` takes a rate like `200/s`, found `8`");
+    refused("workload mixed rate=8", "test:2:16: `rate=` expects a rate like `200/s`, found `8`");
     refused(
         "nemesis partitions",
         "test:2:9: expected a nemesis (partition), found `partitions`; did you mean `partition`?",
     );
     refused(
         "put k v via=n9",
-        "test:2:9: `via=` takes a member (n1, n2, n3) or leader, follower, any, found `n9`; did \
+        "test:2:9: `via=` expects a member (n1, n2, n3) or leader, follower, any, found `n9`; did \
          you mean `n1`?",
     );
     refused("put k \"v", "test:2:7: expected a closing `\"`: this quote is never closed");
     refused("member n1", "test:2:8: `n1` is already declared");
-    refused("member heal", "test:2:8: `heal` is a keyword, not a name");
+    refused("member heal", "test:2:8: `heal` is a keyword: choose another name");
     refused("cluster n4", "test:2:9: a script has only one `cluster`: add hosts with `member`");
     refused(
         "start n1 initial-cluster=n1=${n9.peer}",
@@ -355,7 +355,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "clock n1 jump=5",
-        "test:2:10: `jump=` takes a duration in whole milliseconds, like `+5s` or `-200ms`, \
+        "test:2:10: `jump=` expects a duration in whole milliseconds, like `+5s` or `-200ms`, \
          found `5`",
     );
 }
@@ -387,16 +387,16 @@ fn faults_that_make_no_sense_are_refused() {
         ("never count=2", "18: expected the end of the line, found `count=2`"),
         (
             "after=sync,write",
-            "12: `after=` takes an event (write, sync, name, disk, message, heartbeats, \
+            "12: `after=` expects an event (write, sync, name, disk, message, heartbeats, \
              appends, votes, read-index, snapshots, stall), found `sync,write`",
         ),
-        ("before=sync count=0", "24: `count=` takes 1 to 4294967295, found `0`"),
+        ("before=sync count=0", "24: `count=` expects a number from 1 to 4294967295, found `0`"),
     ] {
         refused(&format!("kill-at n1 {kill}"), &format!("test:2:{error}"));
     }
     refused(
         "half-open n1 | n2",
-        "test:2:11: `half-open` takes `->`, not `|`: the side left of the arrow is not notified",
+        "test:2:11: write `half-open` with `->`, not `|`: the side left of the arrow is not notified",
     );
     refused(
         "watch k as=w\nat 1s watch-events w\nrun 2s",
@@ -509,13 +509,13 @@ fn a_wrong_repeat_or_performance_expectation_gets_one_error() {
         ("repeat 2\nput k v", "2:1: `repeat` has no `end` below it"),
         ("put k v\nend", "3:1: `end` has no `repeat N` above it"),
         ("repeat 2\nend", "3:1: the `repeat` in line 2 repeats nothing"),
-        ("repeat 0\nput k v\nend", "2:1: `repeat` takes 1 to 10000 rounds"),
-        ("repeat 200\nrepeat 200\nput k v\nend\nend", "3:1: `repeat` takes 1 to 10000 rounds"),
+        ("repeat 0\nput k v\nend", "2:1: `repeat` needs 1 to 10000 rounds"),
+        ("repeat 200\nrepeat 200\nput k v\nend\nend", "3:1: `repeat` needs 1 to 10000 rounds"),
         ("repeat often\nput k v\nend", "2:8: expected a whole number"),
         ("repeat 2\nmember n2\nend", "3:1: `member` cannot be repeated"),
         ("repeat 2\nkill n${round}\nend", "3:6: expected a member"),
         ("put k ${round}", "2:7: `${round}` has a value only between `repeat N` and `end`"),
-        ("expect p101 put < 1s", "2:8: a percentile is above p0 and at most p100"),
+        ("expect p101 put < 1s", "2:8: a percentile must be above p0 and at most p100"),
         ("expect p99 pot < 1s", "2:12: expected a request (put, "),
         ("expect outage > 2s", "2:15: expected `<`"),
     ] {

@@ -49,7 +49,7 @@ syntax! {
     Action::Resume(targets) = ["resume" {targets: TARGETS}];
 
     "partition leader | rest" or "isolate" "disconnect" "block": "partitions the network"
-    "partition n1 -> n2 class=heartbeats": "drops one class of raft messages, in one direction"
+    "partition n1 -> n2 class=heartbeats": "drops one class of Raft messages, in one direction"
     Action::Partition(sides, class) = ["partition" {sides: SIDES}
         {class: Or(Set("class", OneOf("a class of messages", &CLASSES)), MessageClass::All)}],
         needs [if *class == MessageClass::All { LinkFaults } else { MessageClasses }];
@@ -64,7 +64,7 @@ syntax! {
     "half-open n1 -> n2": "drops the connections between n1 and n2 without notifying n1"
     Action::HalfOpen(sides) = ["half-open" {sides: Check(SIDES,
         |it| it.direction == Direction::OneWay,
-        "`half-open` takes `->`, not `|`: the side left of the arrow is not notified")}],
+        "write `half-open` with `->`, not `|`: the side left of the arrow is not notified")}],
         needs [LinkFaults];
 
     "link n1 -> n2 latency=20ms" or "delay" "latency" "slow": "sets the latency of a link"
@@ -75,9 +75,9 @@ syntax! {
     "disk n4 copy-of n1": "replaces the disk of n4 with a copy of the disk of n1"
     Action::CopyDisk(copy, of) = ["disk" {copy: TARGET} "copy-of" {of: TARGET}], members [copy, of];
 
-    "disk all sync-latency=2ms iops=500 usual": "describes disks without a fault; `heal` keeps this"
+    "disk all sync-latency=2ms iops=500 usual": "sets the normal speed of disks; this is no fault"
     "disk all iops=500 throttle=blk-throttle requests-per-sync=3 usual":
-        "limits them as a cgroup does, and not as a cloud volume (`smooth`, with 2 requests)"
+        "limits the IOPS of disks as a Linux cgroup does, instead of as a cloud volume does"
     Action::UsualDisk(targets, model) = ["disk" {targets: TARGETS} {model: USUAL_DISK}],
         needs needs_of_model(model), members targets;
 
@@ -96,7 +96,7 @@ syntax! {
 
     "processor n1 cores=4" or "cpu": "sets a host's number of cores, before its member starts"
     Action::Cores(targets, cores) = ["processor" {targets: TARGETS} {cores: Check(
-        Set("cores", POSITIVE), |it| *it <= 64, "`cores=` takes at most 64")}],
+        Set("cores", POSITIVE), |it| *it <= 64, "`cores=` must be at most 64")}],
         needs [Cores], members targets;
 
     "stall n1 one-in=300 longest=5ms": "delays single threads of a real server at random"
@@ -114,7 +114,7 @@ syntax! {
     Action::Expire(targets, which) = ["expire" {targets: TARGETS} {which: EXPIRE}],
         needs [HostSetup], members targets;
 
-    "renew n1 expires=90d" or "rotate": "issues a host's certificates anew; `by=` changes the CA"
+    "renew n1 expires=90d" or "rotate": "gives a host new certificates; `by=` changes the CA"
     Action::Renew(targets, how) = ["renew" {targets: TARGETS} {how: RENEW}],
         needs [HostSetup], members targets;
 
@@ -249,7 +249,7 @@ const TRIGGER: OneOf<CrashTrigger> = OneOf("an event", &CRASH_TRIGGERS);
 const DISK_TRIGGER: Check<OneOf<CrashTrigger>> = Check(
     TRIGGER,
     |it| it.is_on_disk(),
-    "`within=` takes a disk operation; for a message or a stall, use `before=` or `after=`",
+    "`within=` needs a disk operation; for a message or a stall, use `before=` or `after=`",
 );
 const COUNT: Or<Set<Word<u32>>> = Or(Set("count", POSITIVE), 1);
 const POWER: Switch = Switch("power");
@@ -258,7 +258,7 @@ const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
 const CRASH_POINT: Check<Table<CrashPoint>> = Check(
     ANY_CRASH_POINT,
     |it| it.power && it.occasion.is_on_disk() || !it.names_only,
-    "`names-only` needs `power` and a disk operation",
+    "`names-only` needs `power`, and an event that is a disk operation, such as `after=sync`",
 );
 
 syntax! {
@@ -317,13 +317,13 @@ syntax! {
     StallSites::Sample { one_in, salt } = [{one_in: Set("call-sites", POSITIVE)} {salt: SALT}];
     StallSites::Functions { one_in, salt } = [{one_in: Set("functions", POSITIVE)} {salt: SALT}];
     StallSites::Named(name) = [{name: Check(Set("function", QUOTED), |it| !it.is_empty(),
-        "`function=` takes the end of a function's name, and cannot be empty")}];
+        "`function=` is empty: give the end of a Go function's name")}];
     StallSites::Lines { one_in, salt } = [{one_in: Set("lines", POSITIVE)} {salt: SALT}];
     StallSites::Unlocks { one_in, salt } = [{one_in: Set("unlocks", POSITIVE)} {salt: SALT}];
     StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |it| !it.is_empty(),
-        "`within=` takes the end of a function's name, and cannot be empty")}];
+        "`within=` is empty: give the end of a Go function's name")}];
     StallSites::Places(list) = [{list: Check(Set("places", QUOTED), |it| it.split(',').all(is_place),
-        "`places=` takes lines of source, like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
+        "`places=` expects source lines like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
 }
 
 fn is_place(text: &str) -> bool {

@@ -107,9 +107,9 @@ const CODE: Custom<String> =
     Custom { words: || CODES.to_vec(), ..name(|it| it.word_of("a gRPC status code", &CODES)) };
 
 const SELECTOR: Word<String> =
-    Word("a series, like \"etcd_server_has_leader\"", selector, QUOTED.2);
+    Word("a metric's name with optional labels, like \"etcd_server_has_leader\"", selector, QUOTED.2);
 const METRIC: Word<Comparison> = Word(
-    "a series, a sign and a number or series, like \"etcd_server_has_leader = 1\"",
+    "a comparison of a metric with a number or another metric, like \"etcd_server_has_leader = 1\"",
     |text| {
         let end = text.find(|it| it == ' ' || it == '{' || SIGN.contains(&it))?;
         let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
@@ -169,7 +169,7 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     if *relation == Relation::Equal && NOT_FIELDS.contains(&subject.as_str()) {
         return Err(Failure::Mismatch);
     } else if subject == "code" && *relation != Relation::Equal {
-        return invalid(column, "`code` takes only `=`");
+        return invalid(column, "`code` can be compared only with `=`");
     } else if let Some((_, part)) = unknown {
         let others =
             ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt", "quota"];

@@ -36,7 +36,7 @@ syntax! {
         {iops: Opt(Check(Set("iops", NUMBER), |it| *it > 0, NOT_ZERO))}
         {throttle: Opt(Set("throttle", OneOf("a kind of throttle", &Throttling::WORDS)))}
         {requests_per_sync: Opt(Check(Set("requests-per-sync", NUMBER),
-            |count| (1..=100).contains(count), "a sync takes 1 to 100 requests"))}];
+            |count| (1..=100).contains(count), "`requests-per-sync=` must be from 1 to 100"))}];
 }
 
 syntax! {

@@ -15,11 +15,11 @@ use crate::value::{percent, rate, show_percent};
 syntax! {
     pub const EXPECT: Expect;
 
-    "expect leader in n1 n2 within=3s": "the running members must agree that one of these leads"
+    "expect leader in n1 n2 within=3s": "the members must agree on a leader among the named ones"
     Expect::Leader { among, within } =
         ["leader" {among: Or(AMONG, vec![Target::All])} {within: WITHIN}];
 
-    "expect no-leader in n3": "these members must know no leader"
+    "expect no-leader in n3": "the named members must have no leader"
     Expect::NoLeader { among, within } =
         ["no-leader" {among: Or(AMONG, vec![Target::All])} {within: WITHIN}];
 
@@ -35,11 +35,11 @@ syntax! {
     "expect different-cluster n1 n2": "the members must report different cluster ids"
     Expect::DifferentCluster { targets } = ["different-cluster" {targets: TARGETS}];
 
-    "expect members n1 n2 via=n1": "the member list must hold exactly these members"
+    "expect members n1 n2 via=n1": "the member list must have exactly these members"
     Expect::Members { names, via, within } =
         ["members" {names: Many(MEMBER)} {via: Opt(Set("via", ONE))} {within: WITHIN}];
 
-    "expect term below=20": "no member may have reached this raft term"
+    "expect term below=20": "no member may have reached this Raft term"
     Expect::TermBelow(term) = ["term" {term: Set("below", NUMBER)}];
 
     "expect reads-succeed": "linearizable reads may have failed only around elections and restarts"
@@ -51,7 +51,7 @@ syntax! {
     "expect checked \"tokens of locks\"": "a checker must list this item among those it checked"
     Expect::Checked(what) = ["checked" {what: Word("what a checker has checked", TEXT.1, TEXT.2)}];
 
-    "expect objects \"Pod default/web-*\"": "Kubernetes must come to hold exactly these objects"
+    "expect objects \"Pod default/web-*\"": "Kubernetes must end up with exactly these objects"
     Expect::Objects(objects) = ["objects" {objects: Or(Many(QUOTED), Vec::new())}];
 
     "expect p99 put < 20ms": "limits latency; `outage`, `errors` and `throughput` work alike"
@@ -64,7 +64,7 @@ syntax! {
     "expect n1 running for=5s": "the process must keep running for this long"
     Expect::Running { targets, lasts } = [{targets: TARGETS} "running" {lasts: FOR}];
 
-    "expect n1 watching prefix=\"/jobs/\"": "after faults, an application must be doing this again"
+    "expect n1 watching prefix=\"/jobs/\"": "the application must resume this activity after faults"
     Expect::Resumes { targets, activity, prefix, except } =
         [{targets: TARGETS} {activity: OneOf("an application's activity", &Activity::WORDS)}
         {prefix: Opt(Set("prefix", QUOTED))} {except: Opt(Set("except", NUMBER))}];
@@ -76,7 +76,7 @@ syntax! {
     Expect::Log { targets, text, within } =
         [{targets: TARGETS} {text: Set("log", QUOTED)} {within: WITHIN}];
 
-    "expect n1 no-log=\"panic\" for=1s": "the member's log must stay free of this text"
+    "expect n1 no-log=\"panic\" for=1s": "the member must not log this text for this long"
     Expect::NoLog { targets, text, lasts } =
         [{targets: TARGETS} {text: Set("no-log", QUOTED)} {lasts: FOR}];
 }
@@ -128,7 +128,8 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
         ("median", _) => MAX / 2,
         (_, Some(number)) => match percent(&format!("{number}%")) {
             Some(share @ 1..) => share,
-            _ => return invalid(column, "a percentile is above p0 and at most p100, like `p99.9`"),
+            _ => return invalid(column, "a percentile must be above p0 and at most p100, like \
+                `p99.9`"),
         },
         _ => {
             parser.would_take("a percentile like `p99`", PERCENTILE.words());
@@ -168,7 +169,7 @@ pub fn check_prefix(_: &mut Parser, expect: &Expect) -> Valid {
     match expect {
         Expect::Resumes { activity: Activity::Registered | Activity::Watching, .. } => Ok(()),
         Expect::Resumes { prefix: Some(_), .. } => {
-            Err("only `registered` and `watching` take `prefix=`".to_owned())
+            Err("only `registered` and `watching` accept `prefix=`".to_owned())
         }
         _ => Ok(()),
     }

@@ -10,13 +10,13 @@ use crate::syntax::*;
 use crate::value::{Parameter, Settings, ValueType, parameter, switch};
 
 const FILE: Parameter = parameter("file", ValueType::Text, "the file's path on the host");
-const BY: Parameter = parameter("by", ValueType::Text, "the authority that signs it");
-const EXPIRES: Parameter = parameter("expires", ValueType::Duration, "how long it is valid");
+const BY: Parameter = parameter("by", ValueType::Text, "the signing authority");
+const EXPIRES: Parameter = parameter("expires", ValueType::Duration, "the certificate's lifetime");
 
 pub const HOST: Then<&[Parameter]> = Then(
     &[
-        parameter("address", ValueType::Text, "its IPv4 addresses, separated by commas"),
-        parameter("hostname", ValueType::Text, "its name"),
+        parameter("address", ValueType::Text, "the host's IPv4 addresses, separated by commas"),
+        parameter("hostname", ValueType::Text, "the host's name"),
     ],
     |_, settings| {
         let is_own = |address: Ipv4Addr| !address.is_loopback() && !address.is_unspecified();
@@ -26,7 +26,7 @@ pub const HOST: Then<&[Parameter]> = Then(
                 Err(format!("expected an IPv4 address like `10.1.0.1`, found `{wrong}`"))
             }
             None if settings.text("hostname").is_some_and(|it| it.len() > 64) => {
-                Err("`hostname=` takes at most 64 bytes".to_owned())
+                Err("`hostname=` must have at most 64 bytes".to_owned())
             }
             None if settings.0.is_empty() => Err("`host` needs `address=` or `hostname=`".into()),
             None => Ok(()),
@@ -54,33 +54,35 @@ pub const NEW_AUTHORITY: Custom<String> = name(|parser| {
 pub const CERTIFICATE: Then<&[Parameter]> = Then(
     &[
         FILE,
-        parameter("key", ValueType::Text, "the path of its private key"),
+        parameter("key", ValueType::Text, "the path of the private key"),
         BY,
-        parameter("cn", ValueType::Text, "its common name"),
-        parameter("names", ValueType::Text, "its addresses and DNS names, separated by commas"),
-        parameter("usages", ValueType::Words(&["server", "client"]), "its extended key usages"),
+        parameter("cn", ValueType::Text, "the certificate's common name"),
+        parameter("names", ValueType::Text, "the IP addresses and DNS names, separated by commas"),
+        parameter("usages", ValueType::Words(&["server", "client"]), "the extended key usages"),
         EXPIRES,
     ],
     |parser, settings| {
         let names = settings.text("names").unwrap_or_default().replace(OWN_NAME, "");
         check_variables(parser, &names)?;
-        names.is_ascii().then_some(()).ok_or("`names=` takes only ASCII")?;
-        check_authority(parser, settings.text("by").ok_or("`certificate` needs `by=`")?)
+        names.is_ascii().then_some(()).ok_or("`names=` must have only ASCII characters")?;
+        check_authority(parser, settings.text("by").ok_or("`certificate` needs an authority: add \
+            `by=ca`")?)
     },
 );
 
 pub const TRUST: Then<&[Parameter]> = Then(
-    &[FILE, parameter("authorities", ValueType::Text, "their names, separated by commas")],
+    &[FILE, parameter("authorities", ValueType::Text, "authority names, separated by commas")],
     |parser, settings| {
-        let names = settings.text("authorities").ok_or("`trust` needs `authorities=`")?;
+        let names = settings.text("authorities").ok_or("`trust` needs `authorities=` with the \
+            names to trust")?;
         names.split(',').try_for_each(|name| check_authority(parser, name))
     },
 );
 
 pub const SUPERVISOR: Then<&[Parameter]> = Then(
     &[
-        parameter("by", ValueType::Words(&["systemd", "kubelet", "docker"]), "which one it is"),
-        parameter("restart", ValueType::Words(&["no", "on-failure", "always"]), "its policy"),
+        parameter("by", ValueType::Words(&["systemd", "kubelet", "docker"]), "the supervisor"),
+        parameter("restart", ValueType::Words(&["no", "on-failure", "always"]), "when to restart"),
         parameter("delay", ValueType::Duration, "systemd's RestartSec"),
         parameter("start-timeout", ValueType::Duration, "systemd's TimeoutStartSec"),
         parameter("stop-timeout", ValueType::Duration, "the time between SIGTERM and SIGKILL"),
@@ -89,15 +91,16 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
     ],
     |_, settings| match (settings.words("by").len(), settings.words("restart").len()) {
         (1, ..=1) => Ok(()),
-        _ => Err("`supervise` needs one `by=`, and takes one `restart=`".to_owned()),
+        _ => Err("`supervise` needs one supervisor in `by=`, and at most one policy in \
+            `restart=`".to_owned()),
     },
 );
 
 pub const PROBE: Then<&[Parameter]> = Then(
     &[
-        parameter("path", ValueType::Text, "what it requests over HTTP"),
-        switch("startup", "it is a startup probe"),
-        switch("metrics-port", "it is answered before the member is ready"),
+        parameter("path", ValueType::Text, "the HTTP path that the probe requests"),
+        switch("startup", "makes the probe a startup probe"),
+        switch("metrics-port", "uses the metrics port, which answers before the member is ready"),
         parameter("delay", ValueType::Duration, "the time from a start to the first request"),
         parameter("period", ValueType::Duration, "the time between requests"),
         parameter("timeout", ValueType::Duration, "how long a request may take"),

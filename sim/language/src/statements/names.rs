@@ -60,7 +60,7 @@ pub const NEW_REVISION: Custom<String> = name(|parser| {
             && word.chars().all(|letter| letter.is_ascii_alphanumeric())
             && word != "physical"
     };
-    let what = "a name for the revision has letters and digits, as in `as=write1`";
+    let what = "a revision's name must have only letters and digits, as in `as=write1`";
     Check(plain::<String>("a name for the revision"), is_name, what).parse(parser)
 });
 /// A number, or a name that `as=` has given, with an optional offset.
@@ -129,7 +129,7 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     let statements = super::keywords().filter(|keyword| *keyword != "partition");
     let keywords = statements.chain(TARGET.words()).chain(DISK_FAULT.keywords());
     if keywords.chain(RESERVED.split(' ')).any(|it| it == word) {
-        return invalid(parser.column(), format!("`{word}` is a keyword, not a name"));
+        return invalid(parser.column(), format!("`{word}` is a keyword: choose another name"));
     }
     parser.advance();
     names(parser).push(word.clone());

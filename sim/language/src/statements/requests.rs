@@ -29,7 +29,7 @@ syntax! {
     "get k rev=first": "reads a key at the revision that the request with `as=first` returned"
     Request::Get { key, extent, revision, how } = ["get" {key: KEY} {extent: EXTENT}
         {revision: Or(REV, NEWEST)}
-        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` takes only one field")}],
+        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` accepts only one field")}],
         needs how.has("streamed").then_some(RangeStream);
 
     "delete k" or "del" "remove": "deletes a key"
@@ -116,13 +116,13 @@ syntax! {
     "member-list": "lists the members"
     Request::MemberList { serializable } = ["member-list" {serializable: Switch("serializable")}];
 
-    "move-leader n2" or "transfer-leader": "transfers the raft leadership to a member"
+    "move-leader n2" or "transfer-leader": "transfers the Raft leadership to a member"
     Request::MoveLeader { to } = ["move-leader" {to: TARGET}], members [to];
 
     "status via=n1": "reads a member's status"
     Request::Status = ["status"];
 
-    "http /readyz via=n1": "gets an HTTP page, such as a health check or /metrics"
+    "http /readyz via=n1": "sends an HTTP GET, as for a health check or /metrics"
     Request::Http { path } = ["http" {path: PATH}], needs [Http];
 
     "hash rev=3": "reads the hash of a member's keys up to a revision"
@@ -143,12 +143,12 @@ syntax! {
     "defragment via=n1" or "defrag": "defragments a running member's database"
     Request::Defragment = ["defragment"];
 
-    "auth enable": "turns authentication on; `auth` also takes `disable` and `status`"
+    "auth enable": "turns authentication on; see also `auth disable` and `auth status`"
     Request::Auth(AuthCall::Enable) = ["auth" "enable"];
     Request::Auth(AuthCall::Disable) = ["auth" "disable"];
     Request::Auth(AuthCall::Status) = ["auth" "status"];
 
-    "user add anna password=word": "adds a user; `user` also takes `password`, `delete` and `get`"
+    "user add anna password=word": "adds a user; `user` also has `password`, `delete` and `get`"
     Request::Auth(AuthCall::UserAdd { user, password }) =
         ["user" "add" {user: USER} {password: PASSWORD}];
     Request::Auth(AuthCall::UserPassword { user, password }) =
@@ -164,7 +164,7 @@ syntax! {
     Request::Auth(AuthCall::UserRevoke { user, role }) =
         ["user" "revoke" {user: USER} {role: ROLE}];
 
-    "role add r": "adds a role; `role` also takes `delete`, `get` and `list`"
+    "role add r": "adds a role; `role` also has `delete`, `get` and `list`"
     Request::Auth(AuthCall::RoleAdd { role }) = ["role" "add" {role: ROLE}];
     Request::Auth(AuthCall::RoleDelete { role }) = ["role" "delete" {role: ROLE}];
     Request::Auth(AuthCall::RoleGet { role }) = ["role" "get" {role: ROLE}];
@@ -221,7 +221,7 @@ const PATH: Check<Word<String>> = Check(
             && !path.starts_with("/v3")
             && path.bytes().all(|byte| byte.is_ascii_graphic())
     },
-    "`http` takes the path of a page, such as /metrics or /readyz; for /v3, use `option gateway`",
+    "`http` needs a path such as /metrics or /readyz; for /v3, use `option gateway`",
 );
 
 const PROGRESS: Check<Opt<Set<Word<Duration>>>> = Check(
@@ -293,7 +293,8 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     let column = parser.column();
     let expect = ANSWERS.parse(parser)?;
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
-        return invalid(column, "`watch-cancel` awaits no answer: put `watch-events` above it");
+        return invalid(column, "`watch-cancel` has no response to check: put `watch-events` above \
+            it");
     }
     Ok(Operation { request, via, timeout, name, expect })
 }
@@ -419,6 +420,7 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
     }
     let is_whole =
         |request: &Request| !matches!(request, Request::Get { how, .. } if how.has("streamed"));
-    let request = Check(REQUEST, is_whole, "a transaction cannot stream a range").parse(parser)?;
+    let request = Check(REQUEST, is_whole, "a transaction cannot stream a range: remove \
+        `streamed`").parse(parser)?;
     if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
 }

@@ -214,7 +214,7 @@ syntax! {
     Origin::Generated { bytes, value_bytes } = [
         {bytes: Check(SIZE, |it| *it <= 2 << 30, "`preload` generates at most 2GB")}
         {value_bytes: Or(Check(Set("size", SIZE), |it| (1..=1 << 20).contains(it),
-            "`size=` takes the size of a value, from 1 to 1MB"), 4 << 10)}];
+            "`size=` is the size of one value, and must be from 1 to 1MB"), 4 << 10)}];
 }
 
 syntax! {
@@ -283,7 +283,8 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
     ),
     |parser, sizes| match parser.members.len() {
         most if sizes.iter().all(|size| (1..=most).contains(size)) => Ok(()),
-        most => Err(format!("`size=` takes 1 to {most}, the number of members in this line")),
+        most => Err(format!("`size=` must be from 1 to {most}, the number of members in this \
+            line")),
     },
 );
 
@@ -330,10 +331,10 @@ const RESTORE: &[Parameter] = &[
     parameter("from", ValueType::Text, "the saved snapshot"),
     parameter("token", ValueType::Text, "the new cluster's token"),
     parameter("initial-cluster", ValueType::Text, "the new cluster's members"),
-    parameter("initial-advertise-peer-urls", ValueType::Text, "where its peers reach the member"),
+    parameter("initial-advertise-peer-urls", ValueType::Text, "the member's peer URLs"),
     parameter("name", ValueType::Text, "the member's name"),
-    parameter("data-dir", ValueType::Text, "where the data goes"),
-    parameter("wal-dir", ValueType::Text, "where the log goes"),
+    parameter("data-dir", ValueType::Text, "the data directory to create"),
+    parameter("wal-dir", ValueType::Text, "the WAL directory to create"),
     parameter("bump-revision", ValueType::Count, "amount to add to the revision"),
     switch("mark-compacted", "marks earlier revisions compacted"),
     switch("skip-hash-check", "skips the integrity check"),
@@ -366,7 +367,7 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
             return Err(format!("`on=` must name a member ({members}), not `{host}`"));
         }
         None if settings.duration("retry").is_some() => {
-            return Err("`retry=` is only for an application with `on=`".to_owned());
+            return Err("`retry=` works only together with `on=`".to_owned());
         }
         _ => {}
     }

@@ -39,7 +39,7 @@ pub(crate) const PERCENT: Word<u32> =
 pub(crate) const NUMBER: Word<u64> = natural();
 pub(crate) const INTEGER: Word<i64> = plain("a whole number");
 pub(crate) const POSITIVE: Word<u32> =
-    Word("1 to 4294967295", |it| it.parse().ok().filter(|it| *it > 0), u32::to_string);
+    Word("a number from 1 to 4294967295", |it| it.parse().ok().filter(|it| *it > 0), u32::to_string);
 /// The text of a setting. The printer adds quotes only where they are needed.
 pub(crate) const TEXT: Word<String> =
     Word("a value", |it| Some(it.to_owned()), |it| quoted_if_needed(it));

@@ -172,7 +172,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
 
 fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
     let phrase = match fault.kind {
-        FaultKind::Partition => ["links of # were cut"; 2],
+        FaultKind::Partition => ["links of # were blocked"; 2],
         FaultKind::Link => ["links of # were degraded"; 2],
         FaultKind::Connection => ["connections of # were reset"; 2],
         FaultKind::HalfOpen => ["connections of # were left half-open"; 2],

@@ -71,7 +71,7 @@ fn one_wiped_disk_of_three_excuses_no_broken_invariant() {
     assert_eq!(run.signature, "raft/log-matching");
     assert_eq!(
         sentence(&run),
-        "An acknowledged write was lost: the log of n1 broke raft's log matching property, \
+        "An acknowledged write was lost: the log of n1 broke Raft's log matching property, \
          after the disk of n1 was wiped."
     );
 }

@@ -30,43 +30,44 @@ macro_rules! checkers {
 }
 
 checkers! {
-    /// Every acknowledged operation took effect once, in its interval, with the right reply.
+    /// Each operation took effect once, between its request and its response, with the right
+    /// result.
     Linearizability "linearizability";
-    /// White box: answers about alarms, leases, versions and locks agree with the raft log.
+    /// Responses about alarms, leases, versions and locks agree with the Raft log.
     Log "log";
     /// Watches meet etcd's watch guarantees.
     Watch "watch";
     /// Serializable reads return a committed state.
     Reads "reads";
-    /// Leases end neither early nor late, with all their keys, and stay ended.
+    /// Leases expire neither early nor late, delete all their keys, and never come back.
     Leases "leases";
-    /// A member's IDs are its own, and its revision and term never decrease in a process.
+    /// Response headers have the right IDs, and a process's revision and term never decrease.
     Headers "headers";
-    /// Every other field of a response, and every error that asserts something, fits its member.
+    /// Error messages, and the fields that no other checker covers, match the member's state.
     Answers "answers";
     /// Requests are served or denied according to their users' permissions.
     Authorization "authorization";
-    /// All members hold the same state at the same index, and it is the model's.
+    /// All members have the same state at the same log index, and it matches a model of etcd.
     Replicas "replicas";
-    /// Healthy members serve, and the cluster does again once faults are over.
+    /// Healthy members serve requests, and the whole cluster recovers after the faults have ended.
     Recovery "recovery";
     /// Healthy members answer in time, even during unrelated faults.
     Responsiveness "responsiveness";
-    /// White box: raft's invariants.
+    /// The members' internal state obeys the invariants of Raft.
     Raft "raft";
-    /// White box: membership matches the log's configuration changes.
+    /// Each member's list of members matches the configuration changes in the Raft log.
     Membership "membership";
-    /// White box: members' resource use stays within bounds.
+    /// Members leak no memory or files, and stay within their limits.
     Resources "resources";
-    /// White box: members do what their flags promise.
+    /// Members behave as their flags require.
     Flags "flags";
     /// Snapshots are complete, and revisions do not decrease across a restore.
     Restores "restores";
-    /// Metrics and health checks agree with what clients see, and with who leads.
+    /// Metrics and health checks agree with what clients see, and with the actual leader.
     Monitoring "monitoring";
     /// No process panics, or exits without a cause.
     Process "process";
-    /// What applications assert holds, nothing exclusive has two holders, and none of them fails.
+    /// Your applications keep their assertions, never share an exclusive resource, and do not fail.
     App "app";
 }
 
@@ -92,7 +93,7 @@ impl Checker {
 
 /// No checker has the given name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("no checker is called {name:?}: there are {known}")]
+#[error("no checker is called {name:?}: choose from {known}")]
 pub struct UnknownChecker {
     /// The requested name.
     pub name: String,

@@ -66,15 +66,15 @@ exemptions! {
     /// A queue that grows makes any deadline pass, including raft's.
     Overload "overload",
     "clients have at least 100 requests, or 1 MiB of them, in flight",
-    "requests may time out or be turned away, and events and expiries may be late",
+    "requests may time out or be refused, and events and expiries may be late",
     "ten election timeouts after the load has fallen, or when the member answers a new \
      request";
 
     /// As `Overload`.
     SlowHardware "slow-hardware",
-    "the `usual` links or disks are too slow for the data, or for the election timeout",
-    "requests may time out or be turned away, and events and expiries may be late",
-    "when the data has been carried";
+    "even without faults, links or disks are too slow for the data or for the election timeout",
+    "requests may time out or be refused, and events and expiries may be late",
+    "when the data has been transferred";
 
     /// In real time, a client that does not get to run cannot read its answer.
     BusyHarness "busy-harness",
@@ -86,7 +86,7 @@ exemptions! {
     StreamLimit "stream-limit",
     "a member has as many calls open as its --max-concurrent-streams allows",
     "further calls to that member may be refused",
-    "when it has fewer";
+    "when the member has fewer calls open";
 
     /// A member answers when it applies an entry, and so never for those within a snapshot.
     OvertakenProposal "overtaken-proposal",
@@ -97,12 +97,12 @@ exemptions! {
     /// In each round, etcd serves a limited number of the watchers that are behind, at random.
     WatcherLimit "watcher-limit",
     "a member has more watches open than etcd lets catch up at once",
-    "their events may be late",
+    "the events of those watches may be late",
     "after 14 rounds of 100 ms for each such batch of watches";
 
     /// `Observe` watches from the newest revision on, and ends without an error if that watch does.
     CompactedObserver "compacted-observer",
-    "a compaction overtakes the watch behind an observer of an election",
+    "a compaction overtakes the internal watch that serves an election's observer",
     "the observer's stream may end",
     "at once: a new observer begins at the newest revision";
 
@@ -138,10 +138,10 @@ exemptions! {
         "when the fault ends";
     /// TCP doubles its retransmission timeout after each attempt (RFC 6298, section 5).
     Partition "partition",
-        "a link is cut",
+        "a partition blocks a link",
         "a request need not be answered if it, or its quorum, needs the faulty link",
-        "at TCP's next retransmission (after the heal, at most the cut's duration later), or when \
-         a snapshot that the cut dropped has timed out";
+        "at TCP's first retransmission after the partition, or when a dropped snapshot has timed \
+         out";
     /// TCP delivers in order, so a late segment delays those behind it.
     DegradedLink "degraded-link",
         "a network link has high latency, low bandwidth or packet loss",
@@ -149,17 +149,17 @@ exemptions! {
         "when the data sent during the fault has arrived";
     /// etcd's peer transport does not resend, and a forwarded proposal is not retried.
     ConnectionLoss "connection-loss",
-        "connections are reset, or those between two members are half-open",
+        "connections are reset, or connections between two members are half-open",
         "a request need not be answered if it, or its quorum, needs the faulty link",
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
     DeadConnection "dead-connection",
-        "a member lost power, dropped its connections or timed them out, and its clients were not told",
+        "a member lost power or dropped its connections, and its clients were not notified",
         "requests and watches that were open on the lost connections may hang forever",
         "at once: later requests use new connections";
     /// Raft is unavailable for about an election timeout (Raft paper, section 5.6).
     NoLeader "no-leader",
-        "a member knows no leader, or one that no longer leads",
+        "a member has no leader, or follows a deposed leader",
         "the leaderless member need not answer and does not count toward a quorum",
         "when it follows a leader";
     /// As `MemberDown`.
@@ -180,7 +180,8 @@ exemptions! {
         "a client asked for a membership change",
         "concurrent membership changes may fail, a change whose proposal was lost may hang, and \
          leases may expire late",
-        "when the change is answered, or for additions once peers have dialed updated URLs";
+        "when the change is answered. After a URL update, additions may fail until peers have \
+         dialed the new URL";
     /// Nobody knows whether the member would have answered in time.
     ClientTimeout "client-timeout",
         "the client gave up before the member's deadline",
@@ -188,10 +189,9 @@ exemptions! {
         "at the deadline";
     /// Raft promises a stable leader only once the network has been stable for long enough.
     Unhealed "unhealed",
-        "the run ended while a fault was active or recent, or without a quorum that must recover",
+        "the run ended while a fault was active or recent, or while no intact quorum was left",
         "the cluster need not have a stable leader, and members need not have caught up",
-        "when the time allowed for recovery after healing has passed, or earlier if the run waited \
-         and saw the cluster recover";
+        "when the recovery deadline has passed, or earlier if the cluster was seen to recover";
     /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
     Quota "quota",
         "clients wrote enough to fill the database, or a client raised the NOSPACE alarm",
@@ -210,12 +210,12 @@ exemptions! {
     /// A leader renews leases and reports their TTL without a quorum.
     StaleLeader "stale-leader",
         "a member without a working leader answered a keep-alive or a TTL request",
-        "the response about the lease may be that of a deposed leader, and so be wrong",
+        "the response may come from a deposed leader, and be wrong about the lease",
         "when a response comes from the term in which the lease was renewed, or when the member \
          has a working leader again";
     /// Renewals are not replicated, so a new leader counts a lease's TTL from its own election.
     DeposedRenewal "deposed-renewal",
-        "a leader acknowledged a keep-alive after its successor had been elected",
+        "a leader answered a keep-alive after its successor had been elected",
         "the lease may expire early, by the time between that election and the keep-alive",
         "when the successor renews the lease";
     /// A leader revokes expired leases in nobody's name until it has applied `auth enable`.
@@ -223,7 +223,7 @@ exemptions! {
         "the expiry of a lease was in flight when authentication was enabled",
         "the leader's first attempt to revoke the expired lease may be denied",
         "one request timeout after the leader applied `auth enable`, or when a later client \
-         request is in the raft log";
+         request is in the Raft log";
     /// As in etcd, a process makes IDs of the wall clock's time at its start and of a counter.
     RepeatedWallTime "repeated-wall-time",
         "a member's clock was wrong before its process started",
@@ -244,8 +244,8 @@ exemptions! {
     /// `option forced-loss`.
     ForcedNewCluster "forced-new-cluster",
         "a forced new cluster has discarded committed entries, or reuses a term",
-        "most checks of the members' internal state end at the first such entry, because they \
-         assume a single raft log. With `option forced-loss`, writes that the WAL did not record \
+        "most checks of internal state stop at the first such entry. With `option forced-loss`, \
+         writes that the WAL did not record \
          as committed may be lost",
         "when the run ends";
     /// etcd exits when it cannot write or read its files.

@@ -58,15 +58,15 @@ rules! {
     DamageAccepted "disk" / "damage-accepted", Safety, Cluster("6.3");
     => "Clients may have been served corrupt data{after}: {why}"
 
-    /// After an interrupted restore, the retry fails for another reason than leftover files.
+    /// The retry of an interrupted restore fails, and leftover files are not the reason.
     RestoreRefusal "restore" / "refusal", Safety, Cluster("7.5");
     => "An interrupted restore could not be repeated{after}: {why}"
 
-    /// A saved snapshot does not hold the state at its own index.
+    /// A saved snapshot does not contain the state at the log index that it records.
     WrongSnapshot "restores" / "wrong-snapshot", Safety, Cluster("7.1");
     => "A backup is wrong: the snapshot of {who} does not hold the state at its own index"
 
-    /// A saved snapshot is older than its member's earlier answers allow.
+    /// A saved snapshot is older than a response that its member had already given.
     StaleSnapshot "restores" / "stale-snapshot", Safety, Cluster("7.1");
     => "A backup lacks writes: the snapshot of {who} is older than an answer that it had already \
         given"
@@ -94,7 +94,7 @@ rules! {
     => "A watcher will silently miss changes: {who} accepted {last} from a revision that its \
         cluster has not reached"
 
-    /// A watch resumes on a restored cluster from a state that this cluster has never had.
+    /// A watcher resumes on a restored cluster with cached data that this cluster never had.
     StaleCache "restores" / "stale-cache", Safety, Cluster("7.5");
     => "A cache kept data of the old cluster that the restored one does not hold"
 
@@ -113,7 +113,7 @@ rules! {
     => "Stored data is at risk: {who} started from a database that is older than its raft \
         snapshot"
 
-    /// A member starts from an older database than its disk had synced.
+    /// A member starts from a database that lacks changes which it had synced.
     DatabaseLost "raft" / "database-lost", Safety, Cluster("6.5");
     => "Stored data is at risk: {who} started from an older database than its disk had synced"
 
@@ -157,7 +157,7 @@ rules! {
 
     /// A member's voters or learners differ from what the log implies.
     WrongConfiguration "membership" / "wrong-configuration", Safety, Cluster("2.9");
-    => "The quorum is at risk: {who} had other voters or learners than the log implies"
+    => "The quorum is at risk: {who} had voters or learners that contradict the log"
 
     /// Two members have different voters or learners at one log index.
     ConfigurationAgreement "raft" / "configuration-agreement", Safety, Thesis("section 4.1");
@@ -212,24 +212,24 @@ rules! {
     CommittedReplaced "raft" / "committed-replaced", Safety, Raft("figure 3");
     => "Acknowledged writes are at risk: {who} overwrote committed log entries"
 
-    /// Logs that agree in an entry's index and term differ there or earlier.
+    /// Two logs have an entry with the same index and term, but differ at or before that entry.
     LogMatching "raft" / "log-matching", Safety, Raft("figure 3"),
         unless [ForcedNewCluster];
-    => "Acknowledged writes are at risk: the log of {who} broke raft's log matching property"
+    => "Acknowledged writes are at risk: the log of {who} broke Raft's log matching property"
 
     /// A member's term decreases while its process runs.
     TermMonotone "raft" / "term-monotone", Safety, Raft("figure 2");
-    => "Acknowledged writes are at risk: the term of {who} went back"
+    => "Acknowledged writes are at risk: the term of {who} decreased"
 
     /// A member's commit index decreases while its process runs.
     CommitMonotone "raft" / "commit-monotone", Safety, Raft("figure 2");
-    => "Acknowledged writes are at risk: the commit index of {who} went back"
+    => "Acknowledged writes are at risk: the commit index of {who} decreased"
 
     /// A member does not apply entries in the order of the log.
     AppliedOrder "raft" / "applied-order", Safety, Raft("figure 2");
     => "Stored data is at risk: {who} applied log entries out of order"
 
-    /// A read index is below what was committed when it was requested.
+    /// A read index is lower than the commit index at the time of the request.
     ReadIndex "raft" / "read-index", Safety, Thesis("section 6.4");
     => "Linearizable reads are at risk: {who} was given a read index below the commit index"
 
@@ -245,7 +245,7 @@ rules! {
         unless [BitRot];
     => "The data diverged: {who} have different contents after the same Raft entry"
 
-    /// A member's state is not what the model computes from the committed entries.
+    /// A member's state differs from what a model of etcd computes from the committed entries.
     ModelDivergence "replicas" / "model-divergence", Safety, Cluster("4.9"),
         unless [BitRot];
     => "Stored data is wrong: the state of {who} is not what the committed writes imply"
@@ -281,12 +281,12 @@ rules! {
         unless [UnknownAuthChange];
     => "A client got a wrong answer about users or roles: {last} on {who}"
 
-    /// A member accepts a token that it has not seen for longer than `--auth-token-ttl`.
+    /// A member accepts a token that was unused for longer than `--auth-token-ttl`.
     TokenKept "flags" / "token-kept", Safety, Api("6.4"),
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
     => "A client kept its access with a token that had expired: {who} served {last}"
 
-    /// A member refuses a token that it has seen within `--auth-token-ttl`.
+    /// A member refuses a token that was last used within `--auth-token-ttl`.
     TokenDropped "flags" / "token-dropped", Safety, Api("6.4"),
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
     => "A client's token was refused before it had expired: {last} on {who}"
@@ -316,7 +316,7 @@ rules! {
     => "Followers will need snapshots too soon: {who} compacted log entries that it should have \
         kept"
 
-    /// A request is refused because users or roles have changed, although they have not.
+    /// A request is refused because users or roles have supposedly changed, but they have not.
     Outdated "authorization" / "outdated", Safety, Api("6.4"),
         unless [UnknownAuthChange];
     => "A client was told that the auth store had changed, though it had not: {who} refused \
@@ -344,7 +344,7 @@ rules! {
     FailedWriteApplied "linearizability" / "failed-write-applied", Safety, Linearizability;
     => "A write that was reported as failed took effect: {first}"
 
-    /// An entry differs from the request that it was made for.
+    /// A log entry differs from the client request that it stands for.
     AlteredWrite "linearizability" / "altered-write", Safety, Linearizability;
     => "A write was altered before it was committed: the log holds something other than {first}"
 
@@ -360,7 +360,7 @@ rules! {
     UnwrittenValue "linearizability" / "unwritten-value", Safety, Elle;
     => "A client read a value that nobody had written"
 
-    /// A response is not the one that the model gives at its place in the order.
+    /// A response differs from the one that a model of etcd gives after the same writes.
     WrongReply "linearizability" | "app" / "wrong-reply", Safety, Api("2");
     => "The answer to {last} contradicts the writes before it"
 
@@ -397,11 +397,11 @@ rules! {
         unless [StaleLeader];
     => "A lease came back after clients had been told that it was gone"
 
-    /// A response names another TTL than was granted, or a response or a checkpoint leaves a lease
-    /// more time than it can have.
+    /// A response or a checkpoint has a wrong granted TTL, or gives a lease too much remaining
+    /// time.
     WrongTtl "leases" / "wrong-ttl", Safety, Api("4"),
         unless [StaleLeader];
-    /// A response or a checkpoint leaves a lease less time than it must have.
+    /// A response or a checkpoint gives a lease too little remaining time.
     TtlTooShort "leases" / "ttl-too-short", Safety, Api("4");
     => "A client was told a wrong TTL for its lease, in the answer to {last}"
 
@@ -431,7 +431,7 @@ rules! {
     StatusCode "headers" / "status-code", Safety, Api("7");
     => "A client was refused with the right message, but with the wrong gRPC status code"
 
-    /// The answer to a serializable read fits no committed state that its member can have had.
+    /// A serializable read returns data that matches no committed state of its member.
     WrongLocalRead "reads" / "wrong-local-read", Safety, Api("9.1");
     => "A serializable read got a wrong answer: {last} on {who}"
 
@@ -447,7 +447,7 @@ rules! {
     IntermediateRead "linearizability" / "intermediate-read", Safety, Elle;
     => "A client read a value from the middle of another transaction"
 
-    /// Reads show the same writes in incompatible orders.
+    /// In another tool's history, reads show the same writes in incompatible orders.
     IncompatibleOrder "linearizability" / "incompatible-order", Safety, Elle;
     => "Clients saw the same writes in incompatible orders"
 
@@ -466,32 +466,31 @@ rules! {
     => "Transactions were not serializable: their reads and writes depend on each other in a \
         cycle"
 
-    /// Like `G0`, where the order in real time closes the cycle.
+    /// Dependencies and the real-time order together form a `G0` cycle.
     G0Realtime "linearizability" / "G0-realtime", Safety, Elle;
-    /// Like `G1c`, where the order in real time closes the cycle.
+    /// Dependencies and the real-time order together form a `G1c` cycle.
     G1cRealtime "linearizability" / "G1c-realtime", Safety, Elle;
-    /// Like `G-single`, where the order in real time closes the cycle.
+    /// Dependencies and the real-time order together form a `G-single` cycle.
     GSingleRealtime "linearizability" / "G-single-realtime", Safety, Elle;
-    /// Like `G2-item`, where the order in real time closes the cycle.
+    /// Dependencies and the real-time order together form a `G2-item` cycle.
     G2ItemRealtime "linearizability" / "G2-item-realtime", Safety, Elle;
     => "Transactions were not strictly serializable: one took effect before another that had \
         already returned"
 
-    /// A list of members, or the role in a status, matches no membership that its member can have
-    /// had during the request.
+    /// A member list, or the learner flag in a status, matches no membership from the time of the
+    /// request.
     WrongList "membership" / "wrong-list", Safety, Api("5.1");
     => "A client got a wrong list of members from {who}"
 
-    /// Members, users or a downgrade change, or an alarm ends, more often than clients asked; or
-    /// the cluster version or a member's attributes contradict the servers' releases and flags.
+    /// The log has a change of members, users, alarms or versions that no request or flag explains.
     UnowedEntry "log" / "unowed-entry", Safety, Cluster("4.6");
     => "The cluster changed its own state without a reason{after}: {why}"
 
     /// A list of alarms, a health check or a refusal for corruption contradicts the active alarms.
     WrongAlarms "log" / "wrong-alarms", Safety, Api("5.3");
-    => "A client was told of other alarms than the cluster had, by {who}"
+    => "A client got a response from {who} that contradicts the cluster's active alarms"
 
-    /// A list of leases, or of a lease's keys, has too many or too few.
+    /// A list of leases, or of a lease's keys, has extra or missing items.
     WrongLeases "log" / "wrong-leases", Safety, Api("4");
     => "A client got a wrong list of leases, or of a lease's keys, from {who}"
 
@@ -523,11 +522,10 @@ rules! {
     => "A watcher that resumes from a progress notification may miss or repeat events: {who} sent \
         a wrong one to {last}"
 
-    /// A progress notification for the older watches of a stream arrives before the events of a new
-    /// one.
+    /// A new watch gets a progress notification that was meant for the older watches of its stream.
     OvertakenProgress "watch" / "overtaken-progress", Safety, Api("3.8");
-    => "A watcher that resumes from a progress notification may miss events: {who} sent {last} \
-        one that was meant for the older watches of its stream"
+    => "A watcher that resumes from a progress notification may miss events: {who} sent {last} a \
+        notification that was meant for the older watches of its stream"
 
     /// A watch skips an event.
     Reliable "watch" | "app" / "reliable", Safety, Api("3.10");
@@ -552,7 +550,7 @@ rules! {
     PrevKv "watch" | "app" / "prev-kv", Safety, Api("3.4");
     => "A watcher got a wrong previous value with an event: {last} on {who}"
 
-    /// An event is of a key or a type that the watch did not ask for.
+    /// An event has a key or a type that the watch did not ask for.
     Filter "watch" | "app" / "filter", Safety, Api("3.4");
     => "A watcher got an event that it did not ask for: {last} on {who}"
 
@@ -564,8 +562,7 @@ rules! {
     AfterCancel "watch" | "app" / "after-cancel", Safety, Api("3.3");
     => "A watcher got a response after its watch was canceled: {last} on {who}"
 
-    /// A member cancels a watch without a valid reason, or ends it for lack of a leader although it
-    /// has one or the watch requires none.
+    /// A member cancels a watch for a reason that is untrue or does not apply to the watch.
     CancelReason "watch" / "cancel-reason", Safety, Api("3.3"), unless DELAYED, [SlowReader];
     => "A watch was canceled without a valid reason: {last} on {who}"
 
@@ -574,25 +571,24 @@ rules! {
         unless DELAYED, [SlowReader];
     => "A watcher that requires a leader was not told that {who} had none"
 
-    /// The `Lock` or `Election` service names an owner whose key is not the oldest, or leaves a key
-    /// that it has released.
+    /// The `Lock` or `Election` service picks an owner whose key is not the oldest, or keeps a
+    /// released key.
     WrongOwner "log" | "answers" / "wrong-owner", Safety, Api("10.2");
-    => "The lock or election service gave an answer that its keys contradict, to {last}"
+    => "The lock or election service answered {last} in a way that contradicts its own keys"
 
     // Any other answer
 
-    /// A field of a response fits no state that its member can have had.
+    /// A field of a response matches no possible state of its member.
     WrongField "answers" / "wrong-field", Safety, Api("2.2");
     => "A client got a wrong response from {who}{after}: {why}"
 
-    /// An error or a cancellation asserts something that is not true.
+    /// An error or a cancellation gives a reason that is not true.
     FalseError "answers" | "log" | "membership" / "false-error", Safety, Api("7");
-    => "A client got a false error from {who}{after}: {why}"
+    => "A client got an untrue error message from {who}{after}: {why}"
 
     // Crash enumeration and resources
 
-    /// A crash leads to another state than the same entries do without it, or changes a key that
-    /// nobody wrote afterwards.
+    /// A crash changes the state that the log entries produce, or changes a key that nobody wrote.
     StateDiffers "uninterrupted" / "state-differs", Safety, Detsim;
     => "A crash changed the data: it differs from that of the same run without the crash"
 
@@ -605,13 +601,13 @@ rules! {
     => "The quota was not enforced: {who} acknowledged a write while its database exceeded the \
         quota"
 
-    /// A purge does not start on time, or leaves more snapshot files or obsolete log segments than
-    /// the flags allow.
+    /// A member purges files too late, or keeps more snapshots or WAL segments than its flags
+    /// allow.
     FilesKept "resources" / "files-kept", Safety, Cluster("6");
     => "The disk of {who} will fill up: it kept files that it should have purged"
 
-    /// After the cluster has recovered, a member still holds a pinned database, a partly received
-    /// database or a temporary file.
+    /// After recovery, a member still holds a pinned database, a partly received one or a temporary
+    /// file.
     LeftBehind "resources" / "left-behind", Safety, Detsim;
     => "The disk or the memory of {who} will fill up{after}: {why}"
 
@@ -619,13 +615,12 @@ rules! {
     LogKept "resources" / "log-kept", Safety, Cluster("4.5");
     => "The memory of {who} will fill up: it kept log entries that it should have compacted"
 
-    /// A member keeps watch streams, watchers, requests or expiry timers that nothing needs any
-    /// more, or a proposal beyond the request timeout.
+    /// A member keeps streams, watchers, requests or timers that are no longer needed.
     StateKept "resources" / "state-kept", Safety, Detsim;
     => "The memory of {who} will fill up: it kept state that nothing needs{after}: {why}"
 
-    /// A member sends events to a client whose window is full, has more than 512 appends in flight
-    /// to one peer, or accepts a write while more than 5000 entries wait to be applied.
+    /// A member ignores a client's flow-control window, has over 512 appends in flight to a peer,
+    /// or accepts writes with over 5000 entries unapplied.
     FlowControl "resources" / "flow-control", Safety, Api("2.10");
     => "The memory of {who} will fill up under load: it ignored a limit of flow control"
 
@@ -639,8 +634,7 @@ rules! {
     WrongPage "monitoring" / "wrong-page", Safety, Api("8.3");
     => "A health check of {who} gave a wrong answer{after}: {why}"
 
-    /// A gauge is negative, or contradicts another one, the member's Raft state, or the responses
-    /// before and after the scrape.
+    /// A gauge is negative, or contradicts another gauge, the Raft state or the member's responses.
     WrongGauge "monitoring" / "wrong-gauge", Safety, Api("8.5");
     /// A counter of calls, bytes, events or leases contradicts what clients saw, or decreases while
     /// its process runs.
@@ -649,11 +643,11 @@ rules! {
 
     // Applications. What the cluster did wrong comes first, since it may be the cause.
 
-    /// Two applications claim to hold the same exclusive resource at once, although the lease of
-    /// the first is alive.
+    /// Two applications claim the same exclusive resource at once, while the first one's lease is
+    /// alive.
     AppTwoLiveHolders "app" / "two-live-holders", Safety, User;
-    /// Two applications claim to hold the same exclusive resource at once. The first has lost its
-    /// lease, or has none.
+    /// Two applications claim the same exclusive resource at once, and the first one has no live
+    /// lease.
     AppTwoHolders "app" / "two-holders", Safety, User;
     => "An exclusive resource had two holders at once{after}: {why}"
 
@@ -663,18 +657,17 @@ rules! {
     Unreachable "app" / "unreachable", Safety, User;
     => "An assertion of the application was violated{after}: {why}"
 
-    /// An application resumes a broken watch at a revision that leaves out a change, and never
-    /// reads that key.
+    /// An application resumes a broken watch past a change, and never reads the changed key.
     SkippedEvents "app" / "skipped-events", Safety, User;
     => "The application missed a change{after}: {why}"
 
-    /// An application claims a resource that it has lost during a long pause, and gives it up soon
-    /// afterwards. No client can prevent that: only a fencing token makes it harmless.
+    /// After a long pause, an application briefly claims a resource that it has lost. Only a
+    /// fencing token makes this harmless.
     PausedHolder "app" / "paused-holder", Safety, User;
     => "A paused application held a resource too long{after}: {why}"
 
-    /// An application replaces a broken watch with one that begins later, and never reads those
-    /// keys. It would miss any change in between.
+    /// An application resumes a broken watch at a later revision without reading the keys again, so
+    /// it could miss a change.
     WatchGap "app" / "watch-gap", Safety, User;
     => "The application can miss changes{after}: {why}"
 
@@ -692,9 +685,9 @@ rules! {
     DoesNotStop "process" / "does-not-stop", Liveness, Cluster("9.2");
     => "A graceful shutdown hung{after}: {why}"
 
-    /// After the faults, an application does not have its key on a live lease again.
+    /// After the faults, an application does not register its key with a live lease again.
     NotRegistered "app" / "not-registered", Liveness, User;
-    /// After the faults, an application renews no lease again.
+    /// After the faults, an application does not resume renewing a lease.
     NotRenewing "app" / "not-renewing", Liveness, User;
     /// After the faults, an application does not have a working watch again.
     NotWatching "app" / "not-watching", Liveness, User;
@@ -702,9 +695,9 @@ rules! {
     NotCalling "app" / "not-calling", Liveness, User;
     => "The application did not recover{after}: {why}"
 
-    /// After the faults, Kubernetes has other objects than in a run without faults.
+    /// After the faults, the objects in Kubernetes differ from those of a run without faults.
     Objects "app" / "objects", Liveness, User;
-    => "The controller left other objects than without faults{after}: {why}"
+    => "The controller's objects differ from those of a run without faults{after}: {why}"
 
     /// An application repeats a failing call 200 times within two seconds.
     RetryStorm "app" / "retry-storm", Liveness, User;
@@ -729,9 +722,8 @@ rules! {
         unless [Unhealed];
     => "{who} kept serving old data once the faults had ended: it did not catch up"
 
-    /// A healthy member takes longer than two seconds plus three election timeouts to answer. Calls
-    /// that copy, hash or compact the database get extra time for its size. Or a request is still
-    /// unanswered when the cluster should long have recovered.
+    /// A healthy member does not answer within two seconds plus three election timeouts (longer for
+    /// calls that process the whole database), or long after the recovery deadline.
     Hangs "responsiveness" / "hangs", Liveness, Detsim,
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange,
             SlowHardware, OvertakenProposal, BusyHarness];
@@ -755,7 +747,7 @@ rules! {
         unless UNAVAILABLE, DELAYED, [LeaderTransfer];
     => "Clients had to wait for an election: {who} stopped without transferring its leadership"
 
-    /// A request is refused as too large although it is within the size limit, or for lack of space
+    /// A request is refused for its size although it is within the limit, or for lack of space
     /// although it needs none.
     FalseRefusal "responsiveness" / "false-refusal", Liveness, Api("2.10");
     => "A request was refused for a limit that does not apply to it: {last} on {who}"
@@ -765,13 +757,13 @@ rules! {
         unless UNAVAILABLE, DELAYED, DISTURBED;
     => "A lease and its keys stayed long after the TTL had passed"
 
-    /// A watch on a healthy member is not confirmed, or stays silent although it lacks an
-    /// acknowledged change. Or it still lacks one when the cluster has recovered.
+    /// A watch is not created, or does not get an acknowledged change, although its member is
+    /// healthy or has recovered.
     Undelivered "watch" | "app" / "undelivered", Liveness, Api("3.10"),
         unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, WatcherLimit];
     => "A watcher never got an acknowledged change: {last} on {who}"
 
-    /// An observer does not receive a value that the leader has proclaimed.
+    /// An election's observer does not receive a value that the election's leader has proclaimed.
     Unobserved "responsiveness" / "unobserved", Liveness, Api("10.3"),
 
         unless UNAVAILABLE, DELAYED, DISTURBED;
@@ -813,62 +805,62 @@ rules! {
 
     /// A member panics.
     Panic "process" / "panic", Crash, Cluster("9.3");
-    /// A member exits without a cause that its message matches.
+    /// A member exits, and no injected fault or removal explains its error message.
     UnexpectedExit "process" / "unexpected-exit", Crash, Cluster("9.3"),
         unless [DiskError, DamagedFiles, Removed, FailedJoin];
     => "{who} crashed{after}: {exit}"
 
-    /// A response does not meet its `; expect`, or a request without one fails.
+    /// A response does not meet its `; expect`, or a request without `; expect` fails.
     ExpectAnswer "expect" / "answer", Unmet, User;
-    /// A process does not exit.
+    /// A process does not exit, although the scenario expects it to.
     ExpectExits "expect" / "exits", Unmet, User;
-    /// A process exits with another code.
+    /// A process exits with an unexpected code.
     ExpectExitCode "expect" / "exit-code", Unmet, User;
-    /// A process exits without the text in its log.
+    /// A process exits without logging the expected text.
     ExpectExitLog "expect" / "exit-log", Unmet, User;
-    /// A process does not keep running.
+    /// A process exits during `expect running`.
     ExpectRunning "expect" / "running", Unmet, User;
     /// A liveness or startup probe restarts a member.
     ExpectProbe "expect" / "probe", Unmet, User;
-    /// A member does not come to serve clients.
+    /// A member does not become ready to serve clients in time.
     ExpectReady "expect" / "ready", Unmet, User;
-    /// A log lacks the text.
+    /// A member does not log the expected text.
     ExpectLog "expect" / "log", Unmet, User;
-    /// A log has the text.
+    /// A member logs a forbidden text.
     ExpectNoLog "expect" / "no-log", Unmet, User;
     /// The members do not agree on one of the named leaders.
     ExpectLeader "expect" / "leader", Unmet, User;
-    /// A member knows a leader.
+    /// A member still has a leader after `expect no-leader`.
     ExpectNoLeader "expect" / "no-leader", Unmet, User;
-    /// The members hold different data.
+    /// Members that should have the same data do not.
     ExpectSameData "expect" / "same-data", Unmet, User;
-    /// The members hold the same data.
+    /// Members that should have different data do not.
     ExpectDifferentData "expect" / "different-data", Unmet, User;
-    /// The members' cluster IDs are not the same, or not different.
+    /// The members' cluster IDs contradict `same-cluster` or `different-cluster`.
     ExpectClusterId "expect" / "cluster-id", Unmet, User;
-    /// The member list has other members.
+    /// The member list differs from the expected one.
     ExpectMembers "expect" / "members", Unmet, User;
-    /// A member has reached the term.
+    /// A member reaches the limit of `expect term`.
     ExpectTerm "expect" / "term", Unmet, User;
     /// A linearizable read fails without an election or a restart.
     ExpectReads "expect" / "reads", Unmet, User;
-    /// A budget for latency is exceeded.
+    /// Latency exceeds the limit of a performance expectation.
     ExpectLatency "expect" / "latency", Unmet, User;
-    /// A budget for outages is exceeded.
+    /// An outage exceeds the limit of a performance expectation.
     ExpectOutage "expect" / "outage", Unmet, User;
-    /// A budget for errors is exceeded.
+    /// The error rate exceeds the limit of a performance expectation.
     ExpectErrors "expect" / "errors", Unmet, User;
-    /// The throughput is below its budget.
+    /// Throughput is below the limit of a performance expectation.
     ExpectThroughput "expect" / "throughput", Unmet, User;
-    /// The cluster does not keep up with the load that a budget is about.
+    /// The cluster does not keep up with the load that a performance expectation measures.
     ExpectShortfall "expect" / "shortfall", Unmet, User;
-    /// A budget has no requests to measure.
+    /// A performance expectation has no requests to measure.
     ExpectUnmeasured "expect" / "unmeasured", Unmet, User;
-    /// A restore has another result.
+    /// A restore has an unexpected result.
     ExpectRestore "expect" / "restore", Unmet, User;
-    /// The inspection of a snapshot has another result.
+    /// The status of a saved snapshot differs from the expected one.
     ExpectBackup "expect" / "backup", Unmet, User;
-    /// An offline defragmentation has another result.
+    /// An offline defragmentation has an unexpected result.
     ExpectDefragment "expect" / "defragment", Unmet, User;
     /// A statement cannot be carried out.
     ExpectPossible "expect" / "possible", Unmet, User;
@@ -884,7 +876,7 @@ rules! {
     HarnessBroken "harness" / "broken", Harness, Detsim;
     /// Two runs of one seed differ.
     TraceHash "determinism" / "trace-hash", Harness, Detsim;
-    /// The runs with and without the crash differ before it.
+    /// The runs with and without a crash differ even before the crash.
     AnotherRun "uninterrupted" / "another-run", Harness, Detsim;
     => "The run says nothing about the cluster, because the harness failed: {why}"
 }

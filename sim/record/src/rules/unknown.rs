@@ -25,22 +25,23 @@ macro_rules! causes {
 }
 
 causes! {
-    /// An application's connection to a member cannot be decoded, as with TLS. Other clients'
-    /// answers are checked until that application may have written something.
+    /// An application's connection to a member cannot be decoded, for example because it uses TLS.
+    /// Other clients' responses are checked only until that application may have written something.
     UndecodedCalls "undecoded-calls";
     /// A cluster was restored from a snapshot whose content is not in the record.
     Snapshot "unknown-snapshot";
-    /// Users and roles come from an imported snapshot, or too many changes of them have unknown
+    /// The users and roles come from an imported snapshot, or too many changes to them have unknown
     /// outcomes.
     Users "unknown-users";
-    /// Members that count as one store have founded several clusters, each with leases of its own.
+    /// Members that the checkers treat as one cluster have founded several clusters, each with its
+    /// own leases.
     SeveralClusters "several-clusters";
     /// A proxy answered after its cluster's data had been replaced, perhaps from its cache.
     ReplacedUpstream "replaced-upstream";
-    /// There is no raft log, and the search for a linearization ran out of steps.
+    /// The record has no Raft log, and the search for a linearization reached its limit of steps.
     SearchLimit "search-limit";
-    /// With `--endpoints`, it is not known which revisions the run's own writes have made.
+    /// With `--endpoints`, detsim cannot tell which revisions its own writes have created.
     RevisionGap "revision-gap";
-    /// With `--endpoints`, a workload got no answer, or its watches got no event.
+    /// With `--endpoints`, a workload got no response, or its watches got no event.
     NoAnswers "no-answers";
 }

@@ -24,7 +24,7 @@ pub struct Label {
 
 impl fmt::Display for Label {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "This matches the known defect {}: {}. ", self.defect, self.what)?;
+        write!(f, "This matches the known bug {}: {}. ", self.defect, self.what)?;
         match &self.fixed_in {
             Some(release) => write!(f, "It is fixed in etcd {release}."),
             None => write!(f, "No release fixes it yet."),

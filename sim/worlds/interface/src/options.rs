@@ -52,8 +52,8 @@ pub const OPTIONS: &[Parameter] = &[
     parameter(
         "patient-timeout",
         ValueType::Duration,
-        "a longer request timeout for a quarter of the workloads' clients. A hung request \
-                  can be reported only if its client has not given up",
+        "a longer request timeout for a quarter of the workloads' clients. The checkers can \
+         report a hung request only if its client is still waiting",
     ),
     parameter(
         "bursts",
@@ -63,49 +63,51 @@ pub const OPTIONS: &[Parameter] = &[
     ),
     switch(
         "measure",
-        "workloads keep their rates whatever the cluster does, clients fail over, and \
-                  computing takes time in the sandbox. A budget, a ramp, `warm-up` and `workload kv` \
-                  each imply this",
+        "measures performance: workloads keep their rates even if the cluster is slow, clients \
+         fail over, and servers in the sandbox use simulated CPU time. A performance expectation, \
+         a rising rate, `warm-up` and `workload kv` each imply this option",
     ),
     switch(
         "benchmark",
-        "as `measure`. Also, members' metrics are scraped each second, and \
-                  `client-window` is 16MB. `detsim bench` sets this",
+        "implies `measure`, scrapes the members' metrics each second, and sets `client-window` to \
+         16MB. `detsim bench` sets this option",
     ),
     switch(
         "fail-fast",
-        "the run ends at the first expectation that is not met. Normally it goes on, so \
-                  that the later ones are checked too",
+        "the run ends at the first expectation that fails. Normally it continues, so that later \
+         expectations are checked too",
     ),
     switch(
         "no-failover",
-        "measured clients keep to their members, even if those are down, and retry nothing",
+        "in a measured run, each client stays with its member even if that member is down, and \
+         never retries",
     ),
     switch(
         "no-cpu-model",
-        "computing takes no time, even when the sandbox measures. That makes a run cheaper",
+        "servers in the sandbox use no simulated CPU time, even in a measured run. The run then \
+         finishes sooner",
     ),
     parameter(
         "cpu-per-1000-calls",
         ValueType::Duration,
-        "the CPU time of a thousand calls of Go functions, when the sandbox measures",
+        "the simulated CPU time of a thousand Go function calls, in a measured run in the sandbox",
     ),
     parameter(
         "cpu-per-system-call",
         ValueType::Duration,
-        "the CPU time of a system call, when the sandbox measures",
+        "the simulated CPU time of a system call, in a measured run in the sandbox",
     ),
     parameter(
         "cpu-per-kilobyte",
         ValueType::Duration,
-        "the CPU time for each kilobyte that a server reads or writes, when the sandbox \
-                  measures",
+        "the simulated CPU time for each kilobyte that a server reads or writes, in a measured \
+         run in the sandbox",
     ),
     switch(
         "translate-flags",
-        "a real server gets each flag under the name that its release has for it, and the \
-                  run is skipped if it has none. Otherwise flags are passed as they are written. \
-                  `nemesis reconfigure` implies this",
+        "renames each flag to match the real server's release, as with `experimental-` prefixes, \
+         and skips the run if the release lacks the flag. `nemesis reconfigure` implies this \
+         option",
     ),
     switch(
         "exact-flags",
@@ -114,41 +116,42 @@ pub const OPTIONS: &[Parameter] = &[
     ),
     switch(
         "all-endpoints",
-        "workloads also use the hosts of `member` statements. Otherwise they use those of \
-                  `cluster`",
+        "workloads also send requests to the hosts of `member` statements, and not only to the \
+         members in the `cluster` line",
     ),
     parameter("latency", ValueType::Span, "message latency without faults")
         .with_default("100us..1ms"),
     parameter(
         "client-window",
         ValueType::Size,
-        "flow-control window of a client's stream: a larger one puts more revisions into \
+        "the flow-control window of a client's stream. A larger window puts more revisions into \
                   each response to a watcher that is catching up",
     )
     .with_default("64KB"),
     parameter(
         "tcp-window",
         ValueType::Size,
-        "a fixed window of at least 32KB for simulated TCP, which fills up sooner. If \
+        "fixes the window of simulated TCP at this size (32KB at least), so that it fills up \
+         sooner. If \
                   unset, windows start small and grow to 4MB, as in Linux",
     ),
     parameter(
         "connections",
         ValueType::Count,
-        "clients spread their calls over so many connections to each member, instead of \
+        "clients spread their calls over this many connections to each member, instead of \
                   sharing one",
     ),
     parameter(
         "wire",
         ValueType::Words(&["drawn", "messages", "bytes"]),
         "whether the simulated network carries whole messages or encoded bytes in \
-                  arbitrary chunks. With `drawn`, one seed in sixteen uses bytes",
+                  arbitrary chunks. `drawn` chooses at random: one seed in sixteen uses bytes",
     )
     .with_default("drawn"),
     switch(
         "gateway",
-        "clients call the JSON gateway over HTTP/1.1, except for what only gRPC has: \
-                  streamed ranges, and watches that share a stream, ask for progress or read slowly",
+        "clients call the JSON gateway over HTTP/1.1, but still use gRPC for streamed ranges, and \
+         for watches that share a stream, request progress or read slowly",
     ),
     switch(
         "dialects",
@@ -159,7 +162,8 @@ pub const OPTIONS: &[Parameter] = &[
     parameter(
         "wal-segment",
         ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB", "64MB"]),
-        "WAL segment size; the seed picks one of those listed, or one up to 4MB for `drawn`",
+        "the size of WAL segments. The seed picks one of the listed sizes; `drawn` means any size \
+         up to 4MB",
     )
     .with_default("drawn"),
     switch(
@@ -178,14 +182,14 @@ pub const OPTIONS: &[Parameter] = &[
     parameter(
         "stored-values",
         ValueType::Words(&["cached", "mixed", "uncached"]),
-        "members read every value from the bbolt file, as soon as it is committed. \
-                  The page cache has all (`cached`), three quarters (`mixed`) or none of them",
+        "members read every committed value from the bbolt file instead of from memory. The page \
+         cache serves all of these reads (`cached`), three quarters (`mixed`) or none (`uncached`)",
     ),
     switch(
         "small-steps",
-        "members use a worker thread to build watch events, and to search the keys of a \
-                  lock or an election, from 2 keys on. Normally they do so above 5,000. They \
-                  also archive all but their last few changes, instead of all but the last 4,096",
+        "makes small workloads reach detcd's code for large data. Members use a worker thread for \
+         watch events and lock searches from 2 keys on, instead of above 5,000. They also archive \
+         all but their last few changes, instead of all but the last 4,096",
     ),
     switch(
         "simultaneous-starts",
@@ -195,32 +199,32 @@ pub const OPTIONS: &[Parameter] = &[
     parameter(
         "follower-reads",
         ValueType::Words(&["heartbeat", "direct"]),
-        "how a leader confirms a follower's linearizable read. etcd uses a round of \
-                  heartbeats. A detcd process skips it if the leader and that follower form a \
-                  quorum",
+        "how a leader confirms a follower's linearizable read. `heartbeat` uses a round of \
+         heartbeats, as etcd does. `direct` skips the round if the leader and that follower form \
+         a quorum, as a detcd process does",
     )
     .with_default("heartbeat"),
     parameter(
         "read-rounds",
         ValueType::Words(&["eager", "thrifty"]),
-        "how a busy leader confirms linearizable reads. etcd asks all followers \
-                  immediately. A detcd process collects larger batches and asks the fastest quorum \
-                  first",
+        "how a busy leader confirms linearizable reads. `eager` asks all followers immediately, \
+         as etcd does. `thrifty` collects larger batches and asks the fastest quorum first, as a \
+         detcd process does",
     )
     .with_default("eager"),
     parameter(
         "renewals",
         ValueType::Words(&["waiting", "prompt"]),
-        "whether a lease renewal waits as in etcd: while the leader defragments, and, at \
-                  a follower, for the leader's unapplied entries and for a deposed leader's \
-                  answer. In a detcd process it does not",
+        "with `waiting`, a lease renewal waits as in etcd: for the leader's defragmentation and, \
+         at a follower, for the leader's unapplied entries and for a deposed leader's response. \
+         With `prompt`, it waits for none of these, as in a detcd process",
     )
     .with_default("waiting"),
     parameter(
         "planted",
         ValueType::Text,
-        "planted defects to enable, in a build that has them: one, or a comma-separated \
-                  list of defects that must not mask each other",
+        "the planted bugs to enable in detcd, separated by commas. This needs a build of detsim \
+         that has planted bugs",
     )
     .with_default("none"),
     parameter(
@@ -237,9 +241,9 @@ pub const OPTIONS: &[Parameter] = &[
     ),
     switch(
         "audit",
-        "after each restart and in `converge`, members are asked for their present and past \
-                  keys, hashes, events, leases, members, alarms, users and roles. `converge` also \
-                  revokes some leases",
+        "after each restart and during `converge`, a client reads the members' current and past \
+         keys, hashes, events, leases, member lists, alarms, users and roles, so that the \
+         checkers see them. `converge` also revokes some leases",
     ),
     switch(
         "forced-loss",
@@ -262,26 +266,27 @@ pub const OPTIONS: &[Parameter] = &[
     parameter(
         "warn",
         ValueType::Words(WARNINGS),
-        "rules of the checker `app` that only give a warning, because what they find may \
-                  be intended. If unset, these are `watch-gap` and `retry-storm`",
+        "the rules of the checker `app` that give a warning instead of failing the run. The \
+         default is `watch-gap` and `retry-storm`",
     ),
     parameter(
         "reproduce",
         ValueType::Text,
-        "known etcd bugs that the run may trigger and fail on, instead of avoiding or \
-                  tolerating them: `14370,18667`, or `all`",
+        "the known bugs of etcd that the run should trigger and report, instead of avoiding or \
+         tolerating them. Write a list such as `14370,18667`, or `all`",
     ),
     parameter(
         "accept",
         ValueType::Text,
-        "known etcd bugs that do not fail the run: `15247,20418`. `unfixed` means all \
-                  that no patch release of the server's minor version fixes. Also the causes of \
-                  unknown answers that do not make it undecided: `undecoded-calls`",
+        "the known bugs of etcd that do not fail the run, such as `15247,20418`. `unfixed` means \
+         every bug that no patch release of the server's minor version fixes. The list may also \
+         name reasons for an `undecided` verdict, such as `undecoded-calls`",
     ),
     parameter(
         "until",
         ValueType::Duration,
-        "after this time the run only waits for pending operations and is then checked",
+        "ends the run at this time. detsim still waits for pending operations, and checks the \
+         history",
     ),
 ];
 

@@ -6,8 +6,8 @@ use detsim::run::VOCABULARY;
 #[test]
 fn a_stall_that_means_nothing_is_refused() {
     for (settings, problem) in [
-        ("one-in=0 longest=1ms", "`one-in=` takes 1 to"),
-        ("functions=4294967296 longest=1ms", "`functions=` takes 1 to"),
+        ("one-in=0 longest=1ms", "`one-in=` expects a number from 1 to"),
+        ("functions=4294967296 longest=1ms", "`functions=` expects a number from 1 to"),
         ("one-in=3", "or `longest=`"),
         ("longest=0s", "`longest=` must be more than 0s"),
         ("salt=1 longest=1ms", "found `salt=1`"),

@@ -37,13 +37,14 @@ pub const PARAMETERS: [Parameter; 9] = [
     ),
 ];
 
-/// The variables of a command, beside those of hosts. The world replaces the last.
+/// The variables that a command can use, besides those of hosts such as `${n1.client}`. The world
+/// replaces `CERTIFICATES`, because only it knows that directory.
 pub const VARIABLES: [&str; 4] = [ENDPOINTS, ADDRESSES, super::flags::OWN_NAME, CERTIFICATES];
 
 /// The client URLs of the members, separated by commas.
 pub const ENDPOINTS: &str = "${endpoints}";
 
-/// The same without schemes: `host:port,host:port`.
+/// The members' client addresses without URL schemes: `host:port,host:port`.
 pub const ADDRESSES: &str = "${addresses}";
 
 /// The directory with `ca.pem`, `certificate.pem` and `key.pem`, in a run with TLS.
@@ -71,8 +72,8 @@ pub fn split(command: &str) -> Option<Words> {
     (!words.is_empty()).then_some((environment, words))
 }
 
-/// The targets of an action on links, clocks or power. An application that runs on a member's host
-/// has none of its own.
+/// The targets of an action that affects a whole host: its links, clocks, power or disk. An
+/// application that runs on a member's host cannot be such a target.
 pub fn hosts_of(action: &Action) -> Vec<&Target> {
     match action {
         Action::Clock(targets, _) | Action::PowerLoss(targets) => targets.iter().collect(),

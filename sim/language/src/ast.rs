@@ -33,11 +33,11 @@ pub struct Line {
     pub statement: Option<Statement>,
     /// Its comment, without the `#`.
     pub comment: Option<String>,
-    /// Its part in a `repeat`.
+    /// The line's role in a `repeat`, if it has one.
     pub repeat: Option<Repeat>,
 }
 
-/// What a line has to do with a `repeat`. `Script::steps` unrolls them.
+/// The role of a line in a `repeat` loop. `Script::steps` unrolls the loops.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Repeat {
     /// `repeat N`: the lines up to the matching `end` are executed N times.
@@ -99,7 +99,7 @@ impl Script {
         if reseeds { 0 } else { seed }
     }
 
-    /// The comment lines before the first statement: what the scenario is about.
+    /// The comment lines before the first statement, which describe the scenario.
     pub fn story(&self) -> Vec<&str> {
         self.lines
             .iter()
@@ -113,7 +113,7 @@ impl Script {
 /// A statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
-    /// `needs`: capabilities of the world that no other statement shows the need for.
+    /// Capabilities that the world must have, and that detsim cannot infer from other statements.
     Needs(Vec<Capability>),
     /// The seed to replay with; written in plans.
     Seed(u64),
@@ -123,7 +123,7 @@ pub enum Statement {
     Option(Settings),
     /// The initial members.
     Cluster {
-        /// Their names.
+        /// The members' names.
         members: Vec<String>,
         /// Cluster sizes for the seed to choose from; all members if empty.
         sizes: Vec<usize>,
@@ -143,7 +143,7 @@ pub enum Statement {
     Authority {
         /// Its name.
         name: String,
-        /// How long its own certificate is valid.
+        /// How long the authority's own certificate is valid.
         expires: Option<Duration>,
     },
     /// A host for a user's program.
@@ -157,7 +157,7 @@ pub enum Statement {
     Let {
         /// The name.
         name: String,
-        /// What it stands for.
+        /// The member that the name stands for.
         target: Target,
     },
     /// An action performed now.
@@ -188,7 +188,7 @@ pub enum Statement {
         /// The checkers to run; all if empty.
         checkers: Vec<String>,
     },
-    /// Something that must hold.
+    /// A condition that must hold.
     Expect(Expect),
     /// A finding of this checker or rule does not make the run fail.
     Allow(String),
@@ -232,9 +232,9 @@ pub enum Statement {
     Copy {
         /// Its path, which is the same on all hosts.
         path: String,
-        /// Where it comes from.
+        /// The source of the copy.
         from: CopySource,
-        /// The hosts.
+        /// The hosts that get the copy.
         to: Targets,
     },
 }
@@ -248,7 +248,7 @@ impl Statement {
         }
     }
 
-    /// The flags that it gives to members.
+    /// The etcd flags that the statement gives to members.
     pub fn flags(&self) -> &[Flag] {
         match self {
             Statement::Cluster { flags, .. }
@@ -261,7 +261,7 @@ impl Statement {
     }
 }
 
-/// What `copy` reads.
+/// The source of a `copy` statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CopySource {
     /// The disk of a host.
@@ -270,7 +270,7 @@ pub enum CopySource {
     Snapshot(String),
 }
 
-/// What an operator installs on a host.
+/// A piece of configuration that an operator installs on a host.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Configuration {
     /// Flags and variables for the member's later starts.
@@ -279,15 +279,15 @@ pub enum Configuration {
     NoFlags,
     /// The host's name and addresses.
     Host(Settings),
-    /// The file at this path.
+    /// A read-only file at this path, which survives a wipe of the disk.
     File(String, Content),
     /// A certificate with its private key.
     Certificate(Settings),
     /// A file of trusted certificate authorities.
     Trust(Settings),
-    /// The file at this path of the host's disk, where scripts can change it.
+    /// A file at this path on the host's disk, where scripts can change it.
     DiskFile(String, Content),
-    /// What starts and restarts the member.
+    /// The supervisor that starts and restarts the member, such as systemd.
     Supervisor(Settings),
     /// A health check of the supervisor.
     Probe(Settings),
@@ -295,14 +295,14 @@ pub enum Configuration {
     Endpoint(String),
 }
 
-/// What is written to a file.
+/// The content that a statement writes to a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// This text replaces it.
+    /// This text replaces the file's content.
     Text(String),
-    /// This line is appended to it.
+    /// This line is appended to the file.
     Line(String),
-    /// The text of this file, of the machine on which detsim runs, replaces it.
+    /// The content comes from this file on the machine that runs detsim.
     From(String),
 }
 
@@ -330,7 +330,7 @@ impl Branch {
 /// A workload or nemesis with its parameters.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Named {
-    /// The kind.
+    /// The name of the workload or nemesis.
     pub kind: String,
     /// Its parameters.
     pub settings: Settings,
@@ -341,7 +341,7 @@ pub struct Named {
 pub struct Flag {
     /// Its name, without dashes.
     pub name: String,
-    /// Its value; several to draw from.
+    /// The flag's value, or several values from which the seed chooses one.
     pub choices: Vec<String>,
 }
 
@@ -357,17 +357,17 @@ impl Flag {
     }
 }
 
-/// Where a snapshot comes from that no cluster of the run has saved.
+/// The source of a snapshot that was not saved during the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The file at this path.
     File(String),
-    /// It is generated, with about so many bytes in all and in each value.
+    /// A generated database of about `bytes` bytes, whose values have `value_bytes` bytes each.
     #[allow(missing_docs)]
     Generated { bytes: u64, value_bytes: u64 },
 }
 
-/// Some members.
+/// The members that a statement applies to.
 pub type Targets = Vec<Target>;
 
 /// One or more members, selected by name or by current role.
@@ -395,13 +395,13 @@ pub enum Target {
 }
 
 impl Target {
-    /// Whether it selects at most one member.
+    /// Whether the target selects at most one member.
     pub fn is_one(&self) -> bool {
         matches!(self, Target::Name(_) | Target::Leader | Target::Follower | Target::Any)
     }
 }
 
-/// One direction or both.
+/// Whether a link statement affects both directions, or only the one from left to right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Direction {
@@ -425,7 +425,7 @@ pub struct Sides {
 pub struct StartAction {
     /// The members to start.
     pub targets: Targets,
-    /// On an empty disk.
+    /// Whether the disk is erased first.
     pub wipe: bool,
     /// Flags in addition to the cluster's and the member's own.
     pub flags: Vec<Flag>,
@@ -438,7 +438,7 @@ impl StartAction {
     }
 }
 
-/// What can be done to a cluster.
+/// A fault, a repair or a start. A script performs it at once, or schedules it with `at`.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)]
 pub enum Action {
@@ -465,7 +465,7 @@ pub enum Action {
     Processor(Targets, Duration),
     /// Gives hosts a number of cores.
     Cores(Targets, u32),
-    /// Describes disks as they are without faults.
+    /// Sets the normal speed of disks, which `heal` keeps.
     UsualDisk(Targets, DiskModel),
     /// Delays single threads, or ends that with `None`.
     Stall(Targets, Option<Stall>),
@@ -475,7 +475,7 @@ pub enum Action {
     Expire(Targets, Settings),
     /// Replaces the certificates on hosts by new ones with the same names and usages.
     Renew(Targets, Settings),
-    /// A client operation during which the script goes on.
+    /// A client request that is sent in the background, while the script continues.
     Ask(Box<Operation>),
 }
 
@@ -484,13 +484,14 @@ pub enum Action {
 pub enum Address {
     /// The address of a member's host.
     Of(Target),
-    /// Any address.
+    /// This fixed address.
     Ip(IpAddr),
-    /// Nothing: there is no such host.
+    /// The name does not resolve.
     Nobody,
 }
 
-/// A condition and how long it may take or must last.
+/// The condition of an `expect` statement. `within` is how long detsim waits for it to become true,
+/// and `lasts` is how long it must stay true.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)]
 pub enum Expect {
@@ -504,21 +505,21 @@ pub enum Expect {
     Log { targets: Targets, text: String, within: Option<Duration> },
     /// The members' logs stay free of this text for this long.
     NoLog { targets: Targets, text: String, lasts: Option<Duration> },
-    /// After the last fault, all but `except` of the applications do something again, with keys
-    /// that have this prefix.
+    /// After the last fault, all but `except` of the applications resume this activity, on keys
+    /// with this prefix.
     Resumes {
         targets: Targets,
         activity: detsim_record::Activity,
         prefix: Option<String>,
         except: Option<u64>,
     },
-    /// Kubernetes comes to hold these objects, and none that were not listed. Each is a kind and a
-    /// name, in which a final `*` stands for one ending, and `**` for any number of objects. A
-    /// digest of the content may follow after ` #`.
+    /// Kubernetes ends up with exactly these objects. Each is written as a kind and a name. A final
+    /// `*` matches one generated suffix, and `**` any number of objects. A digest of the content
+    /// may follow after ` #`.
     Objects(Vec<String>),
     /// The running members agree on a leader, which is one of these.
     Leader { among: Targets, within: Option<Duration> },
-    /// These members know no leader.
+    /// These members have no leader.
     NoLeader { among: Targets, within: Option<Duration> },
     /// The members hold the same keys at the same revision.
     SameData { targets: Targets, within: Option<Duration> },
@@ -547,7 +548,7 @@ pub enum Expect {
 pub struct Restore {
     /// The hosts to restore on. By default they are the new cluster's members.
     pub targets: Targets,
-    /// On empty disks.
+    /// Whether the disks are erased first.
     pub wipe: bool,
     /// `from`, and flags of `etcdutl snapshot restore`.
     pub settings: Settings,
@@ -580,9 +581,9 @@ impl Operation {
 /// The revision that a request asks for: `7`, `first` or `first+2`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
-    /// The name of an earlier request. `None` stands for revision 0.
+    /// The `as=` name of an earlier request. With `None`, `offset` is the revision itself.
     pub after: Option<String>,
-    /// What is added to the revision in the response to that request.
+    /// The offset from the revision in the response to that request.
     pub offset: i64,
 }
 
@@ -619,7 +620,7 @@ pub enum Request {
     Get {
         key: String,
         extent: Extent,
-        /// 0 is the newest.
+        /// 0 stands for the newest revision.
         revision: Revision,
         /// Other range options: order and filters.
         how: Settings,
@@ -656,7 +657,7 @@ pub enum Request {
         success: Vec<Request>,
         failure: Vec<Request>,
     },
-    /// At the newest known revision when none is given.
+    /// Without a revision, the client compacts at the newest one that it knows.
     Compact {
         revision: Option<Revision>,
         physical: bool,
@@ -698,9 +699,9 @@ pub enum Request {
         to: Target,
     },
     Status,
-    /// A GET of a page on the client port.
+    /// An HTTP GET on the client port.
     Http {
-        /// With its query.
+        /// The path, with its query string.
         path: String,
     },
     Hash {
@@ -734,19 +735,20 @@ pub enum Request {
     Concurrency(ConcurrencyCall),
 }
 
-/// When a scripted watch ends.
+/// The condition on which a scripted watch ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchEnd {
-    /// After this long.
+    /// The watch ends after this long, and the script waits for it.
     After(Duration),
-    /// When `watch-cancel` names it, or when the clients are stopped. The script goes on meanwhile.
+    /// The watch has this name, and stays open while the script continues. It ends at
+    /// `watch-cancel`, or when the clients are stopped.
     Named(String),
 }
 
 /// An alarm and its member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlarmOf {
-    /// Which alarm.
+    /// The kind of alarm.
     pub alarm: Alarm,
     /// The member's name; `None` for member id 0.
     pub member: Option<String>,
@@ -758,7 +760,7 @@ impl AlarmOf {
         [("nospace", Alarm::NoSpace), ("corrupt", Alarm::Corrupt)];
 }
 
-/// What ranges can be sorted by.
+/// The fields by which `get` can sort, each with its keyword.
 pub const SORTS: [(&str, SortTarget); 5] = [
     ("key", SortTarget::Key),
     ("version", SortTarget::Version),
@@ -803,21 +805,21 @@ pub enum Answer {
     Unknown(String),
     /// Either `Fail` or `Unknown`.
     Error(String),
-    /// Anything.
+    /// Any outcome is acceptable.
     Any,
     /// The single returned key, or the previous key-value pair, has this value.
     Value(String),
-    /// No key.
+    /// The response has no key.
     None,
-    /// This many keys.
+    /// The response has this many keys, or other items such as members or events.
     Count(i64),
-    /// These keys in this order.
+    /// The response has these keys, in this order.
     Keys(Vec<String>),
     /// The watch received exactly these events: `put k v`, `delete k`.
     Events(Vec<String>),
     /// The lease's granted TTL, in seconds.
     Ttl(i64),
-    /// The answer's revision.
+    /// The response has this revision.
     Revision(i64),
     /// The saved snapshot has the same hash as the named one.
     Hash(String),
@@ -825,11 +827,11 @@ pub enum Answer {
     ClusterVersion(String),
     /// The member has answered with the gRPC status code of this name.
     Code(String),
-    /// A field of the response compares like this.
+    /// A field of the response satisfies this comparison.
     Field(Comparison),
-    /// The sum of some series compares like this with a number, or with the sum of other series.
+    /// The sum of the selected metric series satisfies this comparison.
     Metric(Comparison),
-    /// The metrics have no series that this selects.
+    /// No metric series matches this selector.
     NoMetric(String),
     /// The response includes this alarm.
     Alarm(AlarmOf),

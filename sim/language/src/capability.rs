@@ -17,7 +17,7 @@ macro_rules! capabilities {
             /// Their names in a `needs` statement, in the same order.
             pub const NAMES: &[&str] = &[$($name,)*];
 
-            /// What a world that lacks it cannot do, as a verb phrase.
+            /// The capability as a verb phrase, which completes "this world cannot".
             pub const fn phrase(self) -> &'static str {
                 match self { $(Capability::$variant => $phrase,)* }
             }
@@ -71,7 +71,8 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// These and no others, so that no world claims a new capability by default.
+    /// A set with exactly these capabilities. Worlds list theirs, so that none claims a newly added
+    /// capability by accident.
     pub fn of(present: &[Capability]) -> Capabilities {
         Capabilities { present: present.to_vec(), reasons: Vec::new() }
     }
@@ -81,7 +82,7 @@ impl Capabilities {
         self.present.push(capability);
     }
 
-    /// Removes a capability, with a reason that follows "cannot ...:".
+    /// Removes a capability. `explain` appends the reason to the capability's phrase.
     pub fn deny(&mut self, capability: Capability, reason: impl Into<Cow<'static, str>>) {
         self.present.retain(|it| *it != capability);
         self.reasons.insert(0, (capability, reason.into()));

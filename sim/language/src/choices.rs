@@ -1,13 +1,13 @@
 //! Random choices in a scenario file. A seed resolves them, and `parse` then reads the result.
 //!
 //! * `{a|b}` is replaced by one of its alternatives, which may be empty or contain more choices.
-//! * `? LINE` is included for half of the seeds, and `20x LINE` is drawn twenty times.
+//! * `? LINE` is included for half of the seeds, and `20x LINE` twenty times.
 //! * `either LINE`, followed by `or LINE`, includes one of these lines.
 //! * `and LINE` joins the line above it, so that `?`, `20x`, `either` or `or` covers both.
 //! * `${members}` stands for all members' names. Lines with `${each}` are repeated per member.
 //! * A line `profile SETTINGS` marks the file as a part of a scenario, which a sweep completes.
 //!
-//! Errors and drawn scripts have the line numbers of the file.
+//! Errors and generated scripts keep the line numbers of the file.
 
 mod pairs;
 mod source;
@@ -24,7 +24,8 @@ use self::source::{EACH, Group, MEMBERS, Mark, Piece, Source, SourceLine};
 use crate::capability::Capability;
 use crate::{Script, SyntaxError, Vocabulary, needs, parse, refuse_idle};
 
-/// How often a seed draws before it settles for the first alternative of every choice.
+/// How many invalid combinations a seed may hit before it falls back to the first alternative of
+/// every choice.
 const DRAWS_MAX: usize = 100;
 
 /// A scenario file with choices. It prints as its canonical text.
@@ -36,21 +37,21 @@ pub struct Template {
     needs: Vec<Capability>,
 }
 
-/// What a random number decides.
+/// Identifies the choice for which a random number is needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Decision {
     /// The choice at this line and column. Column 0 is the line's `?` or `either`.
     At(u32, u32),
     /// The cluster's `size=`.
     Size,
-    /// Nothing.
+    /// The number is discarded. It only keeps later choices stable: see `Template::choose`.
     Unused,
 }
 
-/// Picks one of so many alternatives.
+/// Given a decision and its number of alternatives, returns the index of the chosen one.
 type Pick<'a> = &'a mut dyn FnMut(Decision, usize) -> usize;
 
-/// A line whose choices are made.
+/// A line after all its choices have been made.
 #[derive(Clone, Default)]
 struct Chosen {
     number: u32,
@@ -107,7 +108,7 @@ impl Template {
         })
     }
 
-    /// The sizes of its cluster, as `size=` lists them.
+    /// The possible sizes of the cluster, in the order in which `size=` lists them.
     pub fn sizes(&self) -> Vec<usize> {
         let mut sizes = Vec::new();
         let mut listed = 1;
@@ -128,8 +129,8 @@ impl Template {
         sizes
     }
 
-    /// The script with the number `nth` in a series that covers the choices in [`Pairs`]. The first
-    /// has all optional lines. `size` is an index into [`Template::sizes`].
+    /// Returns script number `nth` of a series whose scripts cover pairs of alternatives: see
+    /// [`Pairs`]. Script 0 has all optional lines. `size` is an index into [`Template::sizes`].
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
         let mut pairs = Pairs::new(series.stream("pairs"));
         let mut random = series.stream("repeats");
@@ -137,7 +138,7 @@ impl Template {
         let mut made = BTreeSet::new();
         let mut pick = |row: u32, decision, count: usize| match decision {
             Decision::Size => size % count,
-            // In a group that is repeated, only the first round counts.
+            // If a group is repeated, only its first round takes part in the coverage of pairs.
             Decision::At(line, column) if made.insert((row, decision)) => {
                 if made.range((row, Decision::At(0, 0))..).count() == 1 {
                     pairs.next_row();
@@ -156,8 +157,8 @@ impl Template {
         self.draw(&mut |decision, count| pick(nth, decision, count))
     }
 
-    /// Alternatives that are valid alone may be invalid together. Such a combination is drawn
-    /// again.
+    /// Makes all choices. Alternatives that are valid alone may be invalid together, and the
+    /// choices are then made again.
     fn draw(&self, pick: Pick<'_>) -> Script {
         let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(pick).ok());
         let drawn = drawn.find(|script| self.admits(script));
@@ -171,7 +172,8 @@ impl Template {
         !hides_app && (self.profile().is_some() || refuse_idle("", script, self.vocabulary).is_ok())
     }
 
-    /// One script for each alternative, in which all unrelated choices take their first.
+    /// Builds one script for each alternative. All unrelated choices in it take their first
+    /// alternative.
     fn samples(&self) -> Result<Vec<Script>, Vec<SyntaxError>> {
         let mut samples = Vec::new();
         let mut seen = BTreeSet::from([Decision::Unused]);
@@ -208,7 +210,8 @@ impl Template {
     fn expand(&self, pick: Pick<'_>) -> Vec<Chosen> {
         let mut expanded = Vec::new();
         let mut members = Vec::new();
-        // Otherwise the run draws the size, as it does for a plain script.
+        // The size is chosen here only if the text depends on it. Otherwise the runner chooses it,
+        // as for a plain script.
         let needs_members =
             self.profile().is_some() || self.source.lines.iter().any(SourceLine::names_members);
         for group in &self.source.groups {
@@ -296,7 +299,8 @@ fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
 }
 
 impl fmt::Display for Template {
-    /// Prints like a script, but a line that differs between seeds keeps its words.
+    /// Prints the canonical text. A line with choices cannot be parsed, so it is printed as
+    /// written.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let samples = self.samples().expect("`read` has parsed them");
         let parsed = samples.iter().flat_map(|it| &it.lines).filter(|it| it.repeat.is_none());

@@ -33,7 +33,7 @@ pub struct SyntaxError {
 }
 
 impl SyntaxError {
-    /// An error with a message of its own, at a 1-based line and column.
+    /// An error with this message, at a 1-based line and column.
     pub fn invalid(file: &str, line: u32, column: u32, what: impl Into<String>) -> SyntaxError {
         SyntaxError { file: file.to_owned(), line, column, problem: Problem::Invalid(what.into()) }
     }

@@ -13,7 +13,9 @@ use detsim_record::MemberIndex;
 
 use crate::capability::Capability;
 
-/// What a world is told to do to its hosts or its network. Members are given by their indices.
+/// A change that the runner asks a world to make to its hosts or its network. Worlds add the
+/// `Debug` text of a fault to the trace hash, so renaming a variant or a field in this file changes
+/// that hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// SIGKILL. Writes that reached the operating system survive.
@@ -39,9 +41,9 @@ pub enum Fault {
     Resolve(String, Option<IpAddr>),
     /// A change of a disk.
     Disk(MemberIndex, DiskFault),
-    /// What a disk is like without faults. What the model leaves open stays as it was.
+    /// Sets the normal speed of a disk. Fields that the model leaves unset keep their values.
     UsualDisk(MemberIndex, DiskModel),
-    /// How many cores a host has, from its next process on.
+    /// Sets a host's number of cores, which takes effect for its next process.
     Cores(MemberIndex, u32),
     /// Copies the first host's disk to the second's. Neither may be running a process.
     CopyDisk(MemberIndex, MemberIndex),
@@ -51,7 +53,8 @@ pub enum Fault {
     Install(End, Installed),
 }
 
-/// What a world installs. Paths are those that a member sees, and mean nothing for the clients.
+/// Configuration that a world installs on a host. Paths are as the member sees them, and are
+/// ignored for the clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Installed {
@@ -78,11 +81,11 @@ pub struct Certificate {
     pub names: Vec<String>,
     /// Its extended key usages, `server` and `client`. Without any, it is valid for both.
     pub usages: Vec<String>,
-    /// When it becomes valid and when it expires, in seconds since the run began.
+    /// The start and the end of the validity, in seconds since the run began.
     pub valid: (i64, i64),
     /// The seed of its Ed25519 key.
     pub key: [u8; 32],
-    /// Its authority; `None` if it is one itself.
+    /// The signing authority; `None` if this is an authority's own certificate.
     pub issuer: Option<Box<Certificate>>,
 }
 
@@ -93,9 +96,9 @@ pub struct Stall {
     pub sites: StallSites,
     /// A thread that reaches such a site stalls there one time in this many. At least 1.
     pub one_in: u32,
-    /// A stall lasts for a time drawn from zero up to this, which is more than zero.
+    /// A stall lasts for a random time of up to this, which must be more than zero.
     pub longest: Duration,
-    /// A shorter stall is extended to this.
+    /// A stall lasts at least this long.
     pub shortest: Duration,
 }
 
@@ -108,14 +111,14 @@ pub enum StallSites {
     Sample {
         /// A site is chosen if its hash is divisible by this. At least 1.
         one_in: u32,
-        /// Part of each hash.
+        /// Mixed into each hash, so that another salt selects other places.
         salt: u64,
     },
     /// The entries of some of etcd's own Go functions.
     Functions {
         /// A function is chosen if its hash is divisible by this. At least 1.
         one_in: u32,
-        /// Part of each hash.
+        /// Mixed into each hash, so that another salt selects other places.
         salt: u64,
     },
     /// The entries of the functions whose full name ends with this: `mvcc.(*store).Compact`.
@@ -124,20 +127,21 @@ pub enum StallSites {
     Lines {
         /// A place is chosen if its hash is divisible by this. At least 1.
         one_in: u32,
-        /// Part of each hash.
+        /// Mixed into each hash, so that another salt selects other places.
         salt: u64,
     },
     /// Some places at which etcd's server has just released a mutex.
     Unlocks {
         /// A place is chosen if its hash is divisible by this. At least 1.
         one_in: u32,
-        /// Part of each hash.
+        /// Mixed into each hash, so that another salt selects other places.
         salt: u64,
     },
-    /// All places of those two kinds in etcd's functions whose full name ends with this. With a
-    /// final dot, it names a package or a type.
+    /// All places that `Lines` or `Unlocks` could choose, within the functions whose full name ends
+    /// with this text. With a final dot, the text names a package or a type.
     Within(String),
-    /// All places of those two kinds on some lines of source: `mvcc/kvstore.go:212,wal/wal.go:840`.
+    /// All places that `Lines` or `Unlocks` could choose on these source lines:
+    /// `mvcc/kvstore.go:212,wal/wal.go:840`.
     Places(String),
 }
 
@@ -159,7 +163,7 @@ pub enum FaultTarget {
     Link(End, End),
 }
 
-/// Which raft or client messages a link fault touches.
+/// The class of messages that a link fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum MessageClass {
@@ -184,23 +188,23 @@ pub enum NetworkFault {
         from: End,
         /// The receiver.
         to: End,
-        /// Which messages.
+        /// The messages that are blocked.
         class: MessageClass,
     },
-    /// Removes the cuts in one direction.
+    /// Unblocks one link, in one direction.
     Heal {
         /// The sender.
         from: End,
         /// The receiver.
         to: End,
     },
-    /// Removes all cuts and restores the run's default link quality.
+    /// Unblocks all links, and restores the run's default link quality.
     HealAll,
     /// The connections between two ends are reset.
     Reset {
-        /// One end.
+        /// One end of the connections.
         from: End,
-        /// The other.
+        /// The other end.
         to: End,
     },
     /// Drops the connections between two ends without notifying one of them.
@@ -344,7 +348,7 @@ pub enum CrashTrigger {
     Sync,
     /// A metadata change: a file is created, renamed, removed or truncated.
     Name,
-    /// Any of these.
+    /// A write, a sync or a metadata change.
     Disk,
     /// A raft message of this class is sent.
     Send(MessageClass),
@@ -353,7 +357,7 @@ pub enum CrashTrigger {
 }
 
 impl CrashTrigger {
-    /// What a world needs to see this event.
+    /// The capability that a world needs to detect this event.
     pub fn capability(self) -> Capability {
         match self {
             Self::Write | Self::Sync | Self::Name | Self::Disk => Capability::CrashPoints,
@@ -362,7 +366,7 @@ impl CrashTrigger {
         }
     }
 
-    /// Whether it is an operation of a disk.
+    /// Whether the event is a disk operation.
     pub fn is_on_disk(self) -> bool {
         self.capability() == Capability::CrashPoints
     }
@@ -379,14 +383,15 @@ pub struct CrashPoint {
     pub count: u32,
     /// Whether the host also loses power.
     pub power: bool,
-    /// Whether that power loss keeps all names and no unsynced data, instead of a random part.
+    /// If set, the power loss keeps all directory entries and no unsynced data. Otherwise a random
+    /// part of each survives.
     pub names_only: bool,
     /// Delay after which the member is restarted with the same flags.
     pub back: Option<Duration>,
 }
 
-/// Trace hashes cover this text. It has `names_only` only if that is set, so that the plans of
-/// earlier builds keep their hashes.
+/// This text enters trace hashes. It mentions `names_only` only if that is set, so that plans from
+/// before that field existed keep their hashes.
 impl std::fmt::Debug for CrashPoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut fields = f.debug_struct("CrashPoint");

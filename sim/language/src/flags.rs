@@ -10,7 +10,7 @@ use crate::value::meant;
 pub const SHORT: [(&str, &str); 2] =
     [("state", "initial-cluster-state"), ("token", "initial-cluster-token")];
 
-/// The flag that a name stands for.
+/// Expands a short name such as `state`. Any other name is returned unchanged.
 pub fn long(name: &str) -> &str {
     meant(&SHORT, name).unwrap_or(name)
 }
@@ -30,7 +30,8 @@ pub const CONFIG_FILE: &str = "config-file";
 /// In a flag's value, the name of the member that is started.
 pub const OWN_NAME: &str = "${name}";
 
-/// A URL's host in lower case, if it takes a resolver to find it.
+/// A URL's host in lower case, if it is a name that needs a DNS lookup. `None` for an IP address or
+/// `localhost`.
 pub fn host_name(url: &str) -> Option<String> {
     let (host, _) =
         url.strip_prefix("http://").or(url.strip_prefix("https://"))?.rsplit_once(':')?;
@@ -58,7 +59,7 @@ pub fn set_by(variable: &str) -> Option<String> {
     (is_flag(&flag) && flag != SERVER).then_some(flag)
 }
 
-/// The flag that a name among a member's flags is, or sets as a variable.
+/// The flag that a setting affects: `data-dir` for both `data-dir` and `ETCD_DATA_DIR`.
 pub fn setting(name: &str) -> String {
     set_by(name).unwrap_or_else(|| name.to_owned())
 }
@@ -67,9 +68,9 @@ pub fn setting(name: &str) -> String {
 /// member starts. Source: contract-cluster.md, sections 1.2, 1.3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
-    /// Not checked.
+    /// The parser accepts any value.
     Any,
-    /// One of these.
+    /// The value must be one of these words.
     Words(&'static [&'static str]),
     /// A whole number.
     Number,
@@ -121,7 +122,7 @@ pub fn values(name: &str) -> Values {
 
 impl Values {
     /// Whether `value` is legal.
-    pub fn hold(self, value: &str) -> bool {
+    pub fn accepts(self, value: &str) -> bool {
         match self {
             Values::Any => true,
             Values::Words(words) => words.contains(&value),
@@ -141,7 +142,7 @@ impl Values {
     }
 }
 
-/// The most used flags of etcd 3.5 to 3.8, each with a value it takes and its meaning.
+/// The most used flags of etcd 3.5 to 3.8, each with an example value and a description.
 pub const FLAGS: [(&str, &str, &str); 82] = [
     ("advertise-client-urls", "${n1.client}", "client URLs to advertise"),
     ("auth-token", "simple", "auth token type and options"),
@@ -235,7 +236,7 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
     ("watch-progress-notify-interval", "10m", "interval of watch progress notifications"),
 ];
 
-/// Their other flags. None has an effect on a member that is no real process.
+/// etcd's remaining flags, separated by spaces. They affect only real servers.
 pub const OTHERS: &str = "client-cert-allowed-hostname client-cert-file client-crl-file \
     client-key-file discovery-cacert discovery-cert discovery-insecure-skip-tls-verify \
     discovery-insecure-transport discovery-keepalive-time discovery-keepalive-timeout \

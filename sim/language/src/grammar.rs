@@ -9,12 +9,13 @@ use crate::Vocabulary;
 use crate::statements::{forms, keywords};
 use crate::syntax::Syntax;
 
-/// The start of a word, of a setting's value, or of an alternative.
+/// Matches at the start of a word, of a setting's value, or of an alternative.
 const START: &str = r"(?<![^\s;=,{|])";
-/// The end of the same.
+/// Matches at the end of a word, of a setting's value, or of an alternative.
 const END: &str = r"(?![^\s;,}|])";
 const NUMBER: &str = r"[+-]?\d+(?:\.\d+)?(?:ns|us|ms|s|m|h|%|/s|[KMG]B|ppm)?";
-/// What random choices put before a statement: `?`, `20x`, `either`, `or`, `and` and `{`.
+/// Matches the marks of random choices before a statement: `?`, `20x`, `either`, `or`, `and` and
+/// `{`.
 const PREFIX: &str = r"^\s*(?:(?:\?|\d+x|either|or|and)\s+)*[{|]*";
 
 /// The grammar, as the content of a `.tmLanguage.json` file.
@@ -59,7 +60,7 @@ pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
     })
 }
 
-/// A regular expression for any of these words. It leaves out signs, which have their own rule.
+/// A regular expression for any of these words. It leaves out operators, which have their own rule.
 fn any_of(words: impl Iterator<Item = &'static str>) -> String {
     let is_word = |word: &&str| word.chars().all(|it| it.is_alphanumeric() || "-_".contains(it));
     let words: BTreeSet<&str> = words.filter(is_word).collect();

@@ -14,7 +14,7 @@ use super::value::show_duration;
 ///
 /// # Errors
 ///
-/// With each such statement.
+/// Returns one error for each such statement.
 pub fn refuse_idle(
     file: &str,
     script: &Script,
@@ -80,7 +80,7 @@ impl Waiting<'_> {
             }
         }
         for (at, nemesis) in std::mem::take(&mut self.nemeses) {
-            let first = self.first_strike(nemesis);
+            let first = self.first_fault(nemesis);
             if first >= time && !self.is_plan {
                 let kind = &nemesis.kind;
                 let first = show_duration(first);
@@ -95,14 +95,15 @@ impl Waiting<'_> {
     }
 
     /// The earliest moment at which a nemesis begins a fault.
-    fn first_strike(&self, nemesis: &Named) -> Duration {
+    fn first_fault(&self, nemesis: &Named) -> Duration {
         let entry = self.vocabulary.nemeses.iter().find(|entry| entry.name == nemesis.kind);
         let settings = entry.map(|entry| nemesis.settings.with_defaults(entry.parameters));
         let every = settings.and_then(|settings| settings.span("every"));
         every.map_or(Duration::ZERO, |(low, _)| low)
     }
 
-    /// Reports workloads that `by` stops before they had time to run.
+    /// Reports the workloads that are stopped before they had time to run. `by` names the statement
+    /// that stops them.
     fn settle(&mut self, by: &str) {
         for (at, workload) in std::mem::take(&mut self.workloads) {
             let what = format!(

@@ -10,7 +10,7 @@ use crate::{Script, Vocabulary};
 /// A capability, and the statement that needs it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Need<'a> {
-    /// What is needed.
+    /// The capability that the world must have.
     pub capability: Capability,
     /// The statement's line, from 1.
     pub line: u32,

@@ -6,19 +6,20 @@ use detsim_record::Rule;
 /// Where a flag's effect is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// In every run, as a finding of one of these rules.
+    /// These rules check the flag in every run.
     Rules(&'static [Rule]),
-    /// In the scenarios of this directory.
+    /// The scenarios in this directory check the flag.
     Scenarios(&'static str),
-    /// In no simulation: it is about the process, whose own tests compare it with etcd.
+    /// No simulation checks the flag. The tests of the detcd process compare its effect with
+    /// etcd's.
     Process,
-    /// Nowhere: it changes what something costs, and no answer.
+    /// Nothing checks the flag, because it affects only performance.
     Tuning,
 }
 
 use Check::{Process, Rules, Scenarios, Tuning};
 
-/// Flags, separated by spaces, and their check.
+/// Groups of flags, separated by spaces, and where each group is checked.
 pub const PROMISES: &[(&str, Check)] = &[
     ("auth-token-ttl", Rules(&[Rule::TokenKept, Rule::TokenDropped])),
     (
@@ -68,29 +69,29 @@ pub const PROMISES: &[(&str, Check)] = &[
 ];
 
 /// The flags among `PROMISES` that only a real process acts on.
-const OF_A_PROCESS: &str = "auto-tls cert-file cipher-suites client-cert-auth discovery-srv \
+const PROCESS_FLAGS: &str = "auto-tls cert-file cipher-suites client-cert-auth discovery-srv \
     discovery-srv-name key-file listen-client-http-urls listen-metrics-urls log-format log-level \
     log-outputs memory-mlock peer-auto-tls peer-cert-file peer-client-cert-auth peer-key-file \
     tls-max-version tls-min-version";
 
 /// The flags that act on the bytes of a client's connection.
-const OF_THE_WIRE: &str = "cors grpc-keepalive-interval grpc-keepalive-min-time \
+const WIRE_FLAGS: &str = "cors grpc-keepalive-interval grpc-keepalive-min-time \
     grpc-keepalive-timeout host-whitelist max-concurrent-streams";
 
-/// What those of a process need.
+/// What a user needs for the flags that only a real process acts on.
 pub const REAL_SERVER: &str = "a real server, as in `--world sandbox`";
 
-/// What a simulated detcd lacks to act on a flag, if anything. `has_bytes` says whether its
-/// connections carry encoded bytes.
+/// If a simulated detcd ignores this flag, says what the user needs for it to take effect.
+/// `has_bytes` says whether the simulated connections carry encoded bytes.
 pub fn lacked_by_simulation(flag: &str, has_bytes: bool) -> Option<&'static str> {
     let is_among = |flags: &str| flags.split(' ').any(|it| it == flag);
-    if is_among(OF_A_PROCESS) || is_among(crate::flags::OTHERS) {
+    if is_among(PROCESS_FLAGS) || is_among(crate::flags::OTHERS) {
         return Some(REAL_SERVER);
     }
-    (!has_bytes && is_among(OF_THE_WIRE)).then_some("`option wire=bytes`")
+    (!has_bytes && is_among(WIRE_FLAGS)).then_some("`option wire=bytes`")
 }
 
-/// The check of a flag; `None` if scenarios have no such flag.
+/// Where a flag is checked; `None` if it is not in `PROMISES`.
 pub fn check_of(flag: &str) -> Option<Check> {
     PROMISES
         .iter()

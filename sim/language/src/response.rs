@@ -1,4 +1,4 @@
-//! The terms in which a script speaks of a response: gRPC's status codes, the names of fields, and
+//! The vocabulary for assertions on a response: gRPC's status codes, the names of fields, and
 //! comparisons.
 
 use std::cmp::Ordering;
@@ -55,7 +55,8 @@ pub enum Relation {
 }
 
 impl Relation {
-    /// The relations by their signs. A sign comes before any that it begins with.
+    /// The relations by their operators. `<=` comes before `<`, so that `split` finds the longest
+    /// match.
     pub const SIGNS: [(&'static str, Relation); 6] = [
         ("=", Relation::Equal),
         ("!=", Relation::NotEqual),
@@ -70,7 +71,7 @@ impl Relation {
         Relation::SIGNS.iter().find_map(|(sign, it)| Some((*it, text.strip_prefix(sign)?)))
     }
 
-    /// Whether it holds for a value that compares with the operand in this way.
+    /// Whether the relation holds, given how the value compares with the operand.
     pub fn admits(self, ordering: Ordering) -> bool {
         match self {
             Relation::Equal => ordering.is_eq(),
@@ -82,7 +83,7 @@ impl Relation {
         }
     }
 
-    /// Whether it needs numbers.
+    /// Whether the relation is an ordering, which applies only to numbers.
     pub fn is_order(self) -> bool {
         !matches!(self, Relation::Equal | Relation::NotEqual)
     }

@@ -13,9 +13,9 @@ pub struct Step<'a> {
     pub number: u32,
     /// The statement, with `${round}` replaced.
     pub statement: &'a Statement,
-    /// The round of the innermost `repeat`, from 1, and the number of its rounds.
+    /// The current round of the innermost `repeat`, from 1, and its total number of rounds.
     pub round: Option<(u64, u64)>,
-    /// Its line is pinned, or that of a `repeat` around it.
+    /// Whether the step's line, or an enclosing `repeat`, has the comment `# pin`.
     pub is_pinned: bool,
 }
 

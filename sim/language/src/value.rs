@@ -13,7 +13,7 @@ pub enum ValueType {
     Count,
     /// A signed integer: `-7`.
     Integer,
-    /// Per second: `200/s`.
+    /// A number per second: `200/s`.
     Rate,
     /// A rate, or a ramp from one to another: `100/s..1000/s`.
     Ramp,
@@ -21,7 +21,7 @@ pub enum ValueType {
     Duration,
     /// A range of durations, `5s..15s`, or a single one.
     Span,
-    /// With at most two decimals: `2.5%`.
+    /// A percentage with at most two decimals: `2.5%`.
     Percent,
     /// Bytes: `512`, `64KB`, `1MB`.
     Size,
@@ -29,7 +29,7 @@ pub enum ValueType {
     Text,
     /// Names with numbers or sizes, such as `a=4,b=64KB`. The value is a text for [`assignments`].
     Assignments,
-    /// Some of these, separated by commas.
+    /// One or more of these words, separated by commas.
     Words(&'static [&'static str]),
     /// A word that stands alone, without a value.
     Switch,
@@ -78,7 +78,7 @@ impl ValueType {
         description.to_owned()
     }
 
-    /// Reads a value.
+    /// Parses a value of this type; `None` if the text is invalid. A switch has no value to parse.
     pub fn read(self, text: &str) -> Option<Value> {
         match self {
             ValueType::Count => digits(text).map(Value::Count),
@@ -115,7 +115,7 @@ impl ValueType {
     }
 }
 
-/// A value.
+/// A parsed value. Each variant belongs to the [`ValueType`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Value {
@@ -126,7 +126,7 @@ pub enum Value {
     Ramp(u64, u64),
     Duration(Duration),
     Span(Duration, Duration),
-    /// Per 10,000.
+    /// In hundredths of a percent.
     Percent(u32),
     Size(u64),
     Text(String),
@@ -195,7 +195,7 @@ pub struct Entry {
     pub meaning: &'static str,
     /// Its parameters.
     pub parameters: &'static [Parameter],
-    /// What it needs of a world.
+    /// The capabilities that a world needs to run it.
     pub needs: &'static [Capability],
 }
 
@@ -214,7 +214,8 @@ impl Settings {
         self.get(name).is_some()
     }
 
-    /// A count, size, rate or percentage.
+    /// The value of a count, a size, a rate or a percentage (in hundredths of a percent). Like the
+    /// other typed getters, it returns `None` if the setting is absent or has another type.
     pub fn number(&self, name: &str) -> Option<u64> {
         match self.get(name)? {
             Value::Count(number) | Value::Rate(number) | Value::Size(number) => Some(*number),
@@ -240,7 +241,7 @@ impl Settings {
         }
     }
 
-    /// A duration.
+    /// The value of a duration.
     pub fn duration(&self, name: &str) -> Option<Duration> {
         match self.get(name)? {
             Value::Duration(duration) => Some(*duration),
@@ -248,7 +249,7 @@ impl Settings {
         }
     }
 
-    /// A span.
+    /// The lower and the upper bound of a range of durations.
     pub fn span(&self, name: &str) -> Option<(Duration, Duration)> {
         match self.get(name)? {
             Value::Span(low, high) => Some((*low, *high)),
@@ -256,7 +257,7 @@ impl Settings {
         }
     }
 
-    /// A text.
+    /// The value of a text setting.
     pub fn text(&self, name: &str) -> Option<&str> {
         match self.get(name)? {
             Value::Text(text) => Some(text),
@@ -264,7 +265,7 @@ impl Settings {
         }
     }
 
-    /// Words; empty if there are none.
+    /// The words of a list; empty if the setting is absent.
     pub fn words(&self, name: &str) -> &[String] {
         match self.get(name) {
             Some(Value::Words(words)) => words,
@@ -277,7 +278,7 @@ impl Settings {
     pub fn with_defaults(&self, parameters: &[Parameter]) -> Settings {
         let filled = parameters.iter().filter_map(|parameter| {
             let given = self.get(parameter.name).cloned();
-            // An empty text is no default, and plans leave it out.
+            // An empty `default` means that there is none, although it parses as a text.
             let default = parameter.kind.read(parameter.default);
             let value = given.or(default.filter(|it| *it != Value::Text(String::new())))?;
             Some((parameter.name.to_owned(), value))
@@ -294,7 +295,8 @@ pub(crate) fn rate(text: &str) -> Option<u64> {
     digits(text.strip_suffix("/s")?)
 }
 
-/// A number with at most `decimals` decimals, in units of the last place.
+/// Parses a number with at most `decimals` decimals, scaled by `10^decimals`: `2.5` with two
+/// decimals is 250.
 pub(crate) fn decimal(text: &str, decimals: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     if part.len() > decimals as usize || (text.contains('.') && part.is_empty()) {

@@ -29,13 +29,13 @@ enum Layout {
 }
 
 impl Blob {
-    /// From text.
+    /// A blob with the UTF-8 bytes of this text.
     #[inline]
     pub fn text(text: &str) -> Blob {
         Blob(text.as_bytes().into())
     }
 
-    /// From at most 23 bytes, for constants.
+    /// A blob for use in constants. Panics if there are more than 23 bytes.
     pub const fn short(bytes: &[u8]) -> Blob {
         Blob(SmallBytes::inline(bytes))
     }
@@ -74,7 +74,7 @@ impl SmallBytes {
     }
 }
 
-/// Inline bytes as numbers with the same order.
+/// The inline bytes as three integers that sort as the bytes do.
 #[inline]
 fn words(inline: &[u8; INLINE_MAX + 1]) -> (u64, u64, u64) {
     let word = |at: usize| u64::from_be_bytes(inline.as_chunks().0[at]);
@@ -160,7 +160,7 @@ impl PartialEq for SmallBytes {
 impl Eq for SmallBytes {}
 
 impl Ord for SmallBytes {
-    // Not `#[inline]`, or the checkers would use a copy that is as unoptimized as they are.
+    // Not `#[inline]`: debug builds do not optimize the checkers, so an inlined copy would be slow.
     fn cmp(&self, other: &SmallBytes) -> Ordering {
         match (&self.0, &other.0) {
             (Layout::Inline(one), Layout::Inline(other)) => words(one).cmp(&words(other)),

@@ -1,12 +1,13 @@
-//! Says which detsim has recorded a run, so that another one can tell whether it may repeat it.
+//! Identifies the build of detsim that recorded a run, so that another build can tell whether it
+//! can repeat that run.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A build of detsim. Plans, records and nights hold it as text:
-/// `detsim 0.1.0 format=1 simulation=3 commit=0123456789ab`.
+/// A build of detsim. Plans, records and archives of nightly runs store it as text: `detsim 0.1.0
+/// format=1 simulation=3 commit=0123456789ab`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Build {
@@ -21,11 +22,11 @@ pub struct Build {
 }
 
 impl Build {
-    /// The format of plans, records and nights. Raise it if older builds would misread them.
-    /// Since format 2, a plan marks its end.
+    /// The current format of plans, records and archives. Raise it if older builds would misread
+    /// them. Since format 2, a plan marks its end.
     pub const FORMAT: u32 = 2;
 
-    /// What a user must get to have this build: `detsim 0.1.0 at commit 0123456789ab`.
+    /// Tells a user which detsim to install: `detsim 0.1.0 at commit 0123456789ab`.
     pub fn source(&self) -> String {
         match &self.commit {
             Some(commit) => format!("detsim {} at commit {commit}", self.version),
@@ -33,7 +34,7 @@ impl Build {
         }
     }
 
-    /// Says so if this build may not repeat a run that another has recorded.
+    /// Returns a warning if this build may not repeat a run that `recorder` has recorded.
     pub fn change_since(&self, recorder: &Build) -> Option<String> {
         (self.simulation != recorder.simulation).then(|| {
             format!(
@@ -70,7 +71,8 @@ impl fmt::Display for Build {
 impl FromStr for Build {
     type Err = String;
 
-    /// Fails for a newer format too, which refuses the whole file that names it.
+    /// Also fails for a newer format than this build's, so that the file which names it is
+    /// rejected.
     fn from_str(text: &str) -> Result<Build, String> {
         let form = "detsim VERSION format=N simulation=N [commit=HEX]";
         let build =

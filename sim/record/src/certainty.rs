@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A failure's probability over the course of its run, and what decided it.
+/// How the probability of a failure rose over the course of its run, and which random choices
+/// decided it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certainty {
     /// The failure's signature.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{MemberIndex, OpId, Rule, Time};
 use crate::{Severity, current_name, former_names};
 
-/// What a checker found.
+/// One violation of a rule, with its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     /// The checker: `linearizability`.
@@ -25,7 +25,8 @@ pub struct Finding {
     pub members: Vec<MemberIndex>,
     /// When the violation became visible.
     pub at: Time,
-    /// What tells it from other findings of its rule, such as the message of an assertion.
+    /// A detail that distinguishes the finding from others of its rule, such as an assertion's
+    /// message.
     #[serde(default, rename = "assertion", skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }
@@ -37,7 +38,7 @@ impl Finding {
         Finding::without_evidence((entry.checkers[0], entry.name), entry.severity, explanation, at)
     }
 
-    /// The same for a rule of any name, as a checker of your own has them.
+    /// Like [`Finding::of`], for a rule that is not built in, such as one of a user's own checker.
     pub fn without_evidence(
         (checker, rule): (&str, &str),
         severity: Severity,
@@ -61,7 +62,7 @@ impl Finding {
         Rule::named(&self.checker, &self.rule)
     }
 
-    /// Whether one of a rule's checkers has reported it under that rule.
+    /// Whether this is a finding of that built-in rule.
     pub fn is(&self, rule: Rule) -> bool {
         self.rule == rule.name() && rule.entry().checkers.contains(&self.checker.as_str())
     }
@@ -79,8 +80,9 @@ impl Finding {
             })
     }
 
-    /// Whether it shows what a script has expected under a name. A wrong answer used to break
-    /// several rules, and now has one. For a former name, any finding of its new checker will do.
+    /// Whether this finding satisfies `expect finding NAME`. Earlier versions reported one wrong
+    /// response under several rules that have since been merged. So if `name` is a former name, any
+    /// finding of the checker that replaces it counts.
     pub fn fulfils(&self, name: &str) -> bool {
         let mut successors = former_names()
             .filter(|(former, _)| *former == name || former.rsplit('/').next() == Some(name));
@@ -153,12 +155,12 @@ pub struct Waived {
 pub struct CheckReport {
     /// The checker: `linearizability`.
     pub checker: String,
-    /// What it found: the earliest few findings of each rule.
+    /// The earliest few findings of each rule.
     pub findings: Vec<Finding>,
     /// How many more findings each rule had.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub omitted: BTreeMap<String, u64>,
-    /// What it checked, counted: `4211 operations by witness`.
+    /// What the checker has checked, with counts: `4211 operations by witness`.
     pub checked: Vec<String>,
     /// The obligations of each rule that had any, over the whole run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -168,14 +170,14 @@ pub struct CheckReport {
     pub waived: Vec<Waived>,
     /// What it could not check, and why.
     pub not_checked: Vec<String>,
-    /// The first answers that it cannot judge, by the name of each [`Unknown`](crate::Unknown)
-    /// cause.
+    /// For each [`Unknown`](crate::Unknown) cause by name, the first responses that could not be
+    /// checked because of it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unknown: BTreeMap<String, String>,
     /// What the user should know even if the run passes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
-    /// It can neither pass nor fail some answers, and the user has not accepted the cause.
+    /// Whether some responses could not be checked, for a cause that the user has not accepted.
     pub undecided: bool,
 }
 

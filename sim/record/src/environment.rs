@@ -32,12 +32,12 @@ pub struct ServerBinary {
     /// it, `go1.26.8`. `None` for the user's binary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-    /// Where it was.
+    /// The binary's path on the machine that recorded the run.
     pub path: Option<PathBuf>,
 }
 
 impl Environment {
-    /// The command-line options that select it.
+    /// The command-line options that select this environment.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec!["--world".to_owned(), self.world.clone()];
         for server in &self.servers {

@@ -22,8 +22,8 @@ pub struct Evidence {
     pub servers: Vec<String>,
     /// The logs, by member index. Empty for an imported history.
     pub logs: Vec<MemberLog>,
-    /// The roles that real servers logged, in the order of time. Logs do not tell the vote, the
-    /// cluster or any index: those are 0.
+    /// The Raft roles that real servers logged, in order. Logs do not show the vote, the cluster or
+    /// any index, so those fields are 0.
     pub roles: Vec<RaftState>,
     /// The stalls of threads in etcd's own code, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -57,13 +57,13 @@ pub struct ThreadStall {
 pub struct Goroutines {
     /// The name of the process's host.
     pub host: String,
-    /// How many they are.
+    /// The number of such goroutines.
     pub count: u64,
     /// Their state, as Go's runtime names it: `sync.Mutex.Lock`, `syscall`.
     pub state: String,
     /// Each frame's function and its `file:line`, the innermost first.
     pub frames: Vec<(String, String)>,
-    /// The frame that says most about what they wait for: `wal.(*WAL).sync wal.go:843`.
+    /// The frame that best shows what the goroutines wait for: `wal.(*WAL).sync wal.go:843`.
     pub place: String,
 }
 
@@ -125,7 +125,7 @@ pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
 }
 
 impl Directory {
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         (*self.0).as_ref()
     }

@@ -8,7 +8,7 @@ use super::{
     SharedVec, Time,
 };
 
-/// What a committed entry does to the replicated state.
+/// The content of a committed log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A client's write, as the log holds it. A lease grant carries the id that the server chose.
@@ -35,7 +35,7 @@ pub enum Command {
     },
     /// The leader sets the cluster version to this minor version of etcd 3.
     ClusterVersion(u32),
-    /// A downgrade to this minor version begins, or the one under way ends.
+    /// A downgrade to this minor version begins. With `None`, the current downgrade ends.
     Downgrade(Option<u32>),
     /// The leader saves the remaining TTLs of leases: ID and seconds. 0 stands for the whole TTL.
     LeaseCheckpoints(Vec<(i64, i64)>),
@@ -77,16 +77,17 @@ pub struct Imported {
     pub alarms: Vec<AlarmEntry>,
     /// The cluster version, `3.6`, if recorded.
     pub cluster_version: Option<String>,
-    /// Authentication is enabled.
+    /// Whether authentication is enabled.
     #[serde(default)]
     pub is_guarded: bool,
-    /// It has users or roles.
+    /// Whether the snapshot has users or roles.
     #[serde(default)]
     pub has_users: bool,
     /// The version to which a downgrade is under way, if one is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downgrade: Option<String>,
-    /// It is a user's file, which may be large and hold secrets. A saved history leaves it out.
+    /// Whether the snapshot is a user's file, which may be large and hold secrets. A saved history
+    /// leaves such content out.
     #[serde(skip)]
     pub is_private: bool,
 }
@@ -131,11 +132,11 @@ pub struct Committed {
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// What it does.
+    /// The entry's content.
     pub command: Command,
     /// The client operation that proposed it, if any.
     pub op: Option<OpId>,
-    /// In whose name it was proposed, if in anybody's.
+    /// The authenticated user who proposed the entry, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caller: Option<Box<Caller>>,
 }
@@ -154,7 +155,7 @@ pub struct Caller {
 /// skipped because the loaded state already includes them are not recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
@@ -177,7 +178,7 @@ pub struct Applied {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sample {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
@@ -206,7 +207,7 @@ pub struct Sample {
 /// vote for itself. Pre-votes do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteSent {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
@@ -214,7 +215,7 @@ pub struct VoteSent {
     pub member: MemberIndex,
     /// The voter's member ID. A host that is wiped and added again gets a new one.
     pub identity: u64,
-    /// In which term.
+    /// The term of the vote.
     pub term: u64,
     /// The candidate's member ID.
     pub candidate: u64,
@@ -257,7 +258,7 @@ pub enum RaftRole {
 /// A starting member truncated a log tail torn by a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repair {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
@@ -267,7 +268,7 @@ pub struct Repair {
 /// recorded once per process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskTransition {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
@@ -278,13 +279,13 @@ pub struct DiskTransition {
 /// A member began to serve clients: it knows its cluster, and has published itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
 }
 
-/// A member's log in memory, and what bounds it.
+/// The extent of a member's in-memory Raft log, and the values that limit its compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogStats {
     /// The index before its first entry.
@@ -300,11 +301,11 @@ pub struct LogStats {
     pub snapshot: u64,
     /// How many times a database state was pinned.
     pub holds: u64,
-    /// Log compaction is held back for a peer.
+    /// Whether log compaction is held back for a peer.
     pub is_held: bool,
     /// `--snapshot-catchup-entries`.
     pub catchup_entries: u64,
-    /// The log is compacted every hundred entries, not only when a snapshot is saved.
+    /// Whether the log is compacted every hundred entries, and not only when a snapshot is saved.
     pub is_cut_early: bool,
 }
 
@@ -330,7 +331,7 @@ pub struct FileStats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResourceSample {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
@@ -340,9 +341,9 @@ pub struct ResourceSample {
     pub incarnation: u32,
     /// Its log in memory.
     pub log: LogStats,
-    /// Streams of all kinds: open in the member, and held by clients.
+    /// The number of streams that the member has open, and the number that clients still hold.
     pub streams: (u64, u64),
-    /// Watchers: registered in the member, and confirmed to clients.
+    /// The number of watchers that the member has registered, and the number confirmed to clients.
     pub watchers: (u64, u64),
     /// Responses to watch requests that wait for flow-control window.
     pub queued_answers: u64,
@@ -352,7 +353,7 @@ pub struct ResourceSample {
     pub taken_behind: u64,
     /// The most appends in flight to one peer.
     pub appends_in_flight: u64,
-    /// Requests: pending in the member, and awaited by clients.
+    /// The number of requests that are pending in the member, and the number that clients wait for.
     pub requests: (u64, u64),
     /// Leases, and entries in the lease expiry queue.
     pub leases: (u64, u64),
@@ -368,7 +369,7 @@ pub struct ResourceSample {
     pub syncs: u64,
     /// How long the oldest proposal has waited, by the member's clock.
     pub longest_wait_ms: u64,
-    /// The limit on that wait.
+    /// The longest that a proposal may wait.
     pub wait_limit_ms: u64,
     /// The size that counts against the quota.
     pub database_bytes: u64,
@@ -376,7 +377,7 @@ pub struct ResourceSample {
     pub quota_bytes: Option<u64>,
     /// The resources held for snapshot transfers and defragmentations.
     pub held: Held,
-    /// How often it has taken some rare paths.
+    /// How often the process has taken some rare code paths.
     pub paths: RarePaths,
 }
 
@@ -408,9 +409,9 @@ pub enum Retention {
     /// Everything: automatic compaction is off.
     #[default]
     All,
-    /// So many milliseconds.
+    /// The history of this many milliseconds is kept.
     Period(u64),
-    /// So many revisions.
+    /// This many revisions are kept.
     Revisions(i64),
 }
 
@@ -437,7 +438,7 @@ pub struct ProcessFlags {
     pub token_ttl_ms: Option<u64>,
 }
 
-/// What a member has answered to a Status call that is not in the history.
+/// A member's response to a Status call that is not recorded in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusSample {
     /// When the answer came.
@@ -452,16 +453,17 @@ pub struct StatusSample {
     pub applied: u64,
 }
 
-/// What a real server's WAL held when it had synced some file, or had ended. No more was durable.
+/// The state of a real server's WAL when the server synced any file, or ended. It is an upper bound
+/// on what was durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalSync {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
     /// The member's index.
     pub member: MemberIndex,
-    /// Its term, and the ID of the member that it has voted for in that; 0 for none.
+    /// The member's term, and the ID of the candidate that it voted for in that term; 0 for none.
     pub vote: (u64, u64),
     /// The term and the index of its last entry.
     pub last: (u64, u64),
@@ -473,7 +475,7 @@ pub struct WalSync {
 /// The beginning or the end of the transfer of a Raft snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotTransfer {
-    /// When.
+    /// The time of the observation.
     pub at: Time,
     /// The leader's index.
     pub sender: MemberIndex,
@@ -494,7 +496,7 @@ pub struct Internals {
     /// Votes sent, in order.
     #[serde(default)]
     pub votes: Vec<VoteSent>,
-    /// What members did with their logs and configurations, in order.
+    /// Changes to the members' logs and configurations, in order.
     #[serde(default)]
     pub facts: Vec<RaftFact>,
     /// Full states at some indices, in order.
@@ -515,8 +517,9 @@ pub struct Internals {
     /// Members that began to serve clients, in order.
     #[serde(default)]
     pub ready: Vec<Ready>,
-    /// When `--force-new-cluster` first discarded committed entries. From then on an index names
-    /// two entries, and `committed` is the log of neither cluster.
+    /// When `--force-new-cluster` first discarded committed entries. From then on one index can
+    /// belong to two different entries, so `committed` mixes the logs of the old and the new
+    /// cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discarded: Option<Time>,
     /// Member IDs by member index, where known.
@@ -530,13 +533,13 @@ pub struct Internals {
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<StatusSample>,
-    /// What real servers have synced, at each change, in order.
+    /// Each change of the synced state of real servers' WALs, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub syncs: Vec<WalSync>,
     /// When real servers logged that they had installed a leader's snapshot, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub installs: Vec<(MemberIndex, Time)>,
-    /// When leaders began and ended to send snapshots, in order.
+    /// The starts and ends of leaders' snapshot transfers, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<SnapshotTransfer>,
 }

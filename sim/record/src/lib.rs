@@ -1,8 +1,9 @@
 //! The record of a run: its history of client operations, what the harness did, what the members
 //! were seen to do, and the verdict. Independent of the server: checkers know only these types.
 //!
-//! A record holds events. [`Facts`] says what they amount to, and [`Rule`] what can be violated.
-//! `diagnosis` picks a run's primary finding and describes it, using `names` and `words`.
+//! A record holds raw events. [`Facts`] derives intervals from them, such as when a member ran, and
+//! [`Rule`] lists the guarantees that a run can violate. `diagnosis` picks a run's primary finding
+//! and describes it, using `names` and `words`.
 
 mod api;
 mod blob;

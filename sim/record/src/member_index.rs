@@ -37,7 +37,7 @@ impl MemberIndex {
     }
 }
 
-/// The bare number, because `Debug` text goes into the trace hash.
+/// Prints only the number, because `Debug` text enters the trace hash.
 impl fmt::Debug for MemberIndex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)

@@ -1,8 +1,8 @@
 //! Observed changes to members' logs and configurations, against which raft's durability, quorum
 //! and log invariants are checked.
 //!
-//! Only changes are recorded. "Durable" means covered by a disk receipt, or found on disk at
-//! startup.
+//! Only changes are recorded. "Durable" means that the disk has confirmed a sync, or that the data
+//! was found on the disk at startup.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use super::{MemberIndex, Time};
 /// A raft event observed on one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftFact {
-    /// When.
+    /// The time of the event.
     pub at: Time,
     /// The cluster ID.
     pub cluster: u64,
@@ -42,7 +42,7 @@ pub enum RaftEvent {
     Replaced {
         /// The first index that was replaced.
         first: u64,
-        /// The last one.
+        /// The last index that was replaced.
         last: u64,
         /// The member's commit index.
         commit: u64,
@@ -53,17 +53,17 @@ pub enum RaftEvent {
     Acknowledged {
         /// The leader.
         to: u64,
-        /// In which term.
+        /// The term in which this happened.
         term: u64,
         /// The match index.
         index: u64,
-        /// The last durable index of that log; `None` if the log had moved on to a later term, so
-        /// that the disk no longer shows what it held for this one.
+        /// The last durable index of the member's log. `None` if the log had moved on to a later
+        /// term, so that the disk no longer shows what it held in this one.
         durable: Option<u64>,
     },
     /// The member became leader.
     Elected {
-        /// In which term.
+        /// The term in which this happened.
         term: u64,
         /// Its log before its own entries, as (first index, term) for each term.
         log: Vec<(u64, u64)>,
@@ -108,7 +108,8 @@ pub enum RaftEvent {
         /// Learner IDs, ascending.
         learners: Vec<u64>,
     },
-    /// The member restarted from a log that its disk had reported durable writes to.
+    /// The member restarted after its disk had confirmed writes to the log as durable. The
+    /// `promised` fields are what was confirmed, and the `found` fields what the member read.
     Resumed {
         /// The last index of the log.
         last: u64,

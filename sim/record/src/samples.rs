@@ -106,7 +106,8 @@ impl History {
         self.end(op, at, Outcome::Unknown("context deadline exceeded".to_owned()));
     }
 
-    /// A read that saw a value and the revision that wrote it, or nothing.
+    /// Completes a read. `saw` has the value and the revision that wrote it, or is `None` if the
+    /// key was absent.
     pub fn read(&mut self, op: OpId, at: u64, revision: i64, key: &str, saw: Option<(&str, i64)>) {
         let kv = |(value, mod_revision): (&str, i64)| KeyValue {
             key: Blob::text(key),
@@ -187,7 +188,7 @@ impl History {
         });
     }
 
-    /// An entry that was committed and took the store to a revision.
+    /// Records a committed entry, and the store's revision after it.
     pub fn entry(&mut self, at: u64, index: u64, term: u64, revision: i64, op: Option<OpId>) {
         let call = op.map(|op| self.run.history.operations[op.0 as usize].call.clone());
         let command = call.map_or(Command::TermStart, Command::Client);
@@ -216,7 +217,7 @@ impl History {
     }
 }
 
-/// A write and a read, and nothing wrong.
+/// A passing run with one write and one read.
 pub fn healthy() -> RunRecord {
     let mut history = History::new(1);
     history.starts(0, &[0], "start n1");
@@ -229,8 +230,8 @@ pub fn healthy() -> RunRecord {
     history.run
 }
 
-/// Three members; the leader is cut off, another one is killed and comes back; the old leader
-/// answers a read with what was overwritten meanwhile.
+/// A failing run of three members. The leader is partitioned, and then answers a read with a value
+/// that has been overwritten. Another member is killed and restarted.
 pub fn stale_read() -> RunRecord {
     use RaftRole::{Candidate, Follower, Leader};
     let mut history = History::new(3);

@@ -10,7 +10,7 @@ pub struct Source {
     /// Where each operation stands in the file, by operation number: `line 79`. Empty if the file
     /// numbers its operations itself.
     pub locations: Vec<String>,
-    /// What its times mean.
+    /// The unit of the history's times.
     pub clock: Clock,
     /// The longest partial linearization found, if the history is not linearizable.
     pub order: Option<LongestOrder>,
@@ -27,20 +27,20 @@ pub enum Clock {
     Logical,
 }
 
-/// A partial linearization: operations in an order that real time allows and in which each returns
-/// what it did, and the operation that must come next but cannot.
+/// A partial linearization: a prefix of operations that respects real time and explains all their
+/// results, and the operation at which it gets stuck.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LongestOrder<Id = OpId> {
     /// The order, with the operations of unknown outcome that it needs.
     pub placed: Vec<Id>,
-    /// The operation that breaks it.
+    /// The operation that must come next, but whose result does not fit.
     pub blocked: Id,
-    /// Whether no longer order exists. False if the search exhausted its budget.
+    /// Whether it is proven that no longer order exists. False if the search reached its limit.
     pub is_proven: bool,
 }
 
 impl<Id> LongestOrder<Id> {
-    /// The same order with other names for its operations.
+    /// Converts the IDs of the operations.
     pub fn map<New>(self, rename: impl Fn(Id) -> New) -> LongestOrder<New> {
         let LongestOrder { placed, blocked, is_proven } = self;
         let blocked = rename(blocked);

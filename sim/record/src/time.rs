@@ -1,4 +1,4 @@
-//! Where in a run something is: its time, and the number of its operation.
+//! The two kinds of position in a run: a time, and an operation's number.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub struct Time(pub u64);
 impl Time {
     /// The beginning of a run.
     pub const ZERO: Time = Time(0);
-    /// Later than everything.
+    /// A time after all others, for something that has not happened.
     pub const NEVER: Time = Time(u64::MAX);
 
     /// The time `by` later.

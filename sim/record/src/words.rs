@@ -52,7 +52,7 @@ pub fn counted<N: Display>(count: N, plural: &str) -> String {
     format!("{count} {}", words.join(" "))
 }
 
-/// `a, b and c`.
+/// Joins items into an English list: `a, b and c`.
 pub fn and(mut items: Vec<String>) -> String {
     let last = items.pop().unwrap_or_default();
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
@@ -152,8 +152,8 @@ pub fn call(call: &Call) -> String {
     }
 }
 
-/// What kind of operation it is, in one letter: read, write, delete, transaction, watch, lease,
-/// other.
+/// The kind of an operation as one letter, for the HTML report: `r`ead, `w`rite, `d`elete,
+/// `t`ransaction, w`a`tch, `l`ease or `o`ther.
 pub const fn kind(call: &Call) -> char {
     match call {
         Call::Range(_) => 'r',
@@ -280,13 +280,13 @@ fn txn_op(op: &TxnOp) -> String {
     }
 }
 
-/// How an operation ended. The reply to a read of one key does not repeat the key.
+/// Describes how an operation ended. For a read of a single key, the key is not repeated.
 pub fn outcome(operation: &Operation) -> String {
     match &operation.outcome {
         Some(Outcome::Ok(Reply { header, body: Body::Range(RangeReply { kvs, .. }) }))
             if is_single_key(&operation.call, kvs) =>
         {
-            format!("{} · rev {}", valued(&kvs[0]), header.revision)
+            format!("{} · rev {}", value_at_revision(&kvs[0]), header.revision)
         }
         Some(Outcome::Ok(Reply { body: Body::Foreign, .. })) => "ok".to_owned(),
         Some(Outcome::Ok(reply)) => self::reply(reply),
@@ -401,10 +401,10 @@ fn txn_reply(reply: &TxnReply) -> String {
 
 /// A key with its value and the revision that wrote it.
 fn key_value(kv: &KeyValue) -> String {
-    format!("{} = {}", blob(&kv.key), valued(kv))
+    format!("{} = {}", blob(&kv.key), value_at_revision(kv))
 }
 
-fn valued(kv: &KeyValue) -> String {
+fn value_at_revision(kv: &KeyValue) -> String {
     format!("{} @{}", blob(&kv.value), kv.mod_revision)
 }
 
@@ -491,8 +491,8 @@ pub fn seconds(nanos: u64, digits: usize) -> String {
     format!("{}.{:0digits$}", rounded / unit, rounded % unit)
 }
 
-/// Nanoseconds to three digits, as a scenario would write them: `3.59ms`. The largest number stands
-/// for a request that got no answer.
+/// Formats nanoseconds with three significant digits, as a scenario would write them: `3.59ms`.
+/// `u64::MAX` stands for a request that got no response.
 pub fn measured(nanos: u64) -> String {
     if nanos == u64::MAX {
         return "no answer".to_owned();

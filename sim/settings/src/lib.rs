@@ -1,6 +1,6 @@
-//! Works out a server's settings from its flags, its variables and its configuration file, by
-//! etcd's rules (`contract-cluster.md`, section 1.1). The server itself gets all three as
-//! they were written.
+//! Computes the settings that a server ends up with, from its flags, its environment variables and
+//! its configuration file. It follows etcd's rules (`contract-cluster.md`, section 1.1). Only
+//! detsim uses the result: the server itself gets all three as they were written.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +27,9 @@ pub fn file_of(given: &[(String, String)]) -> Option<&str> {
 
 /// The settings of a server as flags. `files` are the texts of its host's files, by path.
 ///
-/// Returns `None` if `given` says it all. Otherwise the result also has etcd's defaults for the
-/// name, the data directory and the URLs, provided that `is_exact` is set or there is a file.
+/// Returns `None` if no variable, file or default contributes, so that `given` is already complete.
+/// If `is_exact` is set or there is a configuration file, detsim passes no flags of its own. The
+/// result then includes etcd's defaults for the name, the data directory and the URLs.
 pub fn effective(
     given: &[(String, String)],
     files: &BTreeMap<String, String>,
@@ -84,7 +85,7 @@ fn add_defaults(settings: &mut Flags) {
 ///
 /// # Errors
 ///
-/// With the line, counted from 1, and the reason.
+/// Returns the 1-based line and the reason if the text is not valid YAML.
 pub fn yaml(text: &str) -> Result<Value, (usize, String)> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {

@@ -1,12 +1,14 @@
-//! Makes a series of choices so that each alternative comes up before any repeats, and soon meets
-//! each alternative of every other choice. Independent draws need several times as many rows for
-//! that. The method is greedy, as in AETG (Cohen, Dalal, Fredman and Patton, 1997).
+//! Pairwise testing: chooses alternatives so that each is used before any repeats, and so that each
+//! soon occurs together with every alternative of the other choices. A *row* is one set of choices,
+//! such as one generated scenario. Independent random choices would need several times as many
+//! rows. The method is greedy, as in AETG (Cohen, Dalal, Fredman and Patton, 1997).
 
 use detsim_kernel::seed::{Draw, Stream};
 
-/// The rows that were chosen so far. Callers number all alternatives of all choices, from 0.
+/// Counts which alternatives have occurred together. Callers number all alternatives of all
+/// choices, from 0.
 pub struct Pairs {
-    /// How many rows have both of two alternatives. It grows as needed.
+    /// `met[high][low]` counts the rows that have both of these alternatives, where `low <= high`.
     met: Vec<Vec<u32>>,
     row: Vec<usize>,
     /// Breaks ties.
@@ -14,7 +16,7 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// No row yet.
+    /// Begins a series without any row.
     pub fn new(stream: Stream) -> Pairs {
         Pairs { met: Vec::new(), row: Vec::new(), stream }
     }
@@ -29,12 +31,13 @@ impl Pairs {
         self.both(alternative, alternative)
     }
 
-    /// Adds one of some alternatives to the current row, and returns it. Each comes with its turns:
-    /// how often it is chosen while one with a single turn is chosen once.
+    /// Adds one of these alternatives to the current row, and returns it. Each comes with a weight,
+    /// its "turns": an alternative with two turns is chosen twice as often as one with a single
+    /// turn.
     ///
     /// # Panics
     ///
-    /// If there is none, or one has no turn.
+    /// If `alternatives` is empty, or one of them has zero turns.
     pub fn choose(&mut self, alternatives: &[(usize, u32)]) -> usize {
         let mut shuffled = alternatives.to_vec();
         self.stream.shuffle(&mut shuffled);
@@ -43,7 +46,7 @@ impl Pairs {
         let rank = |&(it, turns): &(usize, u32)| {
             let count = self.count(it);
             let known = self.row.iter().map(|other| self.both(it, *other));
-            // For the sake of a new pair, an alternative may get one draw ahead of its share.
+            // To cover a new pair, an alternative may be chosen once more than its weight allows.
             let is_ahead = Some(level(count.saturating_sub(1), turns)) > least;
             let old_pairs = known.clone().filter(|it| *it > 0).count();
             (count > 0, is_ahead, old_pairs, level(known.sum::<u32>() + count, turns))

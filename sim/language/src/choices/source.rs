@@ -10,23 +10,23 @@ pub const EACH: &str = "${each}";
 pub const MEMBERS: &str = "${members}";
 const TIMES_MAX: u64 = 1_000;
 
-/// A file's lines, and which of them are drawn together.
+/// A file's lines, and the groups of lines that are included or left out together.
 #[derive(Clone, Debug, Default)]
 pub struct Source {
     pub lines: Vec<SourceLine>,
     pub groups: Vec<Group>,
 }
 
-/// A line with its `and` lines, as indexes. An `either` has one more range for each `or`.
+/// The indexes of a line and of its `and` lines. An `either` has one more range for each `or`.
 pub type Group = Vec<Range<usize>>;
 
 #[derive(Clone, Debug)]
 pub struct SourceLine {
     pub number: u32,
     pub mark: Mark,
-    /// What is between the mark and the comment, with single spaces.
+    /// The text between the mark and the comment, with single spaces.
     pub text: String,
-    /// That text, if it is a statement.
+    /// `text`, split into characters and choices. Empty for a blank line and for `profile`.
     pub pieces: Vec<Piece>,
     pub comment: Option<String>,
 }
@@ -110,7 +110,7 @@ impl Source {
 }
 
 impl SourceLine {
-    /// An error is the column of a choice that is not closed.
+    /// Fails with the column of a `{` that is not closed.
     fn read(number: u32, line: &str) -> Result<SourceLine, u32> {
         let (letters, comment) = scan(line);
         let word: String = letters.iter().map(|it| it.letter).take_while(|it| *it != ' ').collect();
@@ -130,7 +130,7 @@ impl SourceLine {
         self.text.contains(EACH) || self.text.contains(MEMBERS)
     }
 
-    /// Whether its statement is the same for every seed.
+    /// Whether the line's statement is the same for every seed.
     pub fn is_literal(&self) -> bool {
         !self.names_members() && self.pieces.iter().all(|it| matches!(it, Piece::Letter(..)))
     }

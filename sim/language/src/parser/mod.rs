@@ -16,7 +16,7 @@ use crate::statements::script::STATEMENT;
 use crate::statements::{examples, find_form, forms};
 use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Vocabulary, invalid};
 
-/// The state of a script that no single statement needs.
+/// The parser, and the state that spans several lines.
 #[derive(Default)]
 struct Reader {
     parser: Parser,
@@ -32,7 +32,7 @@ struct Reader {
 ///
 /// # Errors
 ///
-/// With each line that cannot be read.
+/// Returns one error for each line that cannot be parsed.
 pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, Vec<SyntaxError>> {
     let mut reader =
         Reader { parser: Parser::new(vocabulary, app_hosts(text)), ..Reader::default() };
@@ -59,8 +59,8 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
     if errors.is_empty() { Ok(script) } else { Err(errors) }
 }
 
-/// The mistake in a line that fails at this column, if two words up to there are one word of the
-/// language. Other tools write `member remove` where a scenario has `member-remove`.
+/// Explains an error at `column` if it comes from a missing hyphen. For example, etcdctl has
+/// `member remove` where a scenario has `member-remove`.
 fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
     let words = Vec::from_iter(line.split(' '));
     let mut start = 1;
@@ -136,7 +136,7 @@ impl Reader {
         self.parser.end().map(|()| statement)
     }
 
-    /// Why a statement that belongs in `place` cannot stand in the current line.
+    /// If a statement that belongs in `place` is not allowed in the current line, says why.
     fn misplaced(&self, place: Place) -> Option<&'static str> {
         if matches!(place, Place::Declaration | Place::Body) && !self.parser.has_cluster {
             Some("needs a cluster: put `cluster n1 n2 n3` above it")
@@ -148,7 +148,8 @@ impl Reader {
         }
     }
 
-    /// Earlier builds began every plan with `worlds`, and nightly archives still hold such plans.
+    /// Parses the obsolete statement `worlds`. Earlier builds began every plan with it, and
+    /// archives of nightly runs still have such plans.
     fn former_worlds(&mut self) -> Parsed<Statement> {
         let worlds = &[("loop", Capability::VirtualTime), ("process", Capability::RealProcesses)];
         let needs = Statement::Needs(vec![OneOf("a world", worlds).parse(&mut self.parser)?]);

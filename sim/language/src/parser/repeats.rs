@@ -14,7 +14,7 @@ pub(super) struct OpenRepeat {
     /// The number of its line.
     pub line: u32,
     rounds: u64,
-    /// How many statements precede it.
+    /// How many statements precede the `repeat`. If `end` finds the same count, the loop is empty.
     statements: usize,
 }
 
@@ -38,7 +38,8 @@ impl Reader {
                 self.repeats.push(OpenRepeat { line, rounds, statements });
             }
             _ => {
-                // Open an invalid `repeat` too, so that its `end` is no further error.
+                // Open the loop even though it is invalid, so that its `end` causes no second
+                // error.
                 self.repeats.push(OpenRepeat { line, rounds: 1, statements });
                 let what = format!("`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested \
                     loops multiply");

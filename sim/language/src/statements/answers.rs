@@ -46,7 +46,7 @@ syntax! {
 pub const ANSWERS: Custom<Vec<Answer>> = Custom {
     parse: |parser| {
         if parser.peek() != Some(&TokenKind::Semicolon) {
-            parser.would_take("`; expect`", []);
+            parser.note_expected("`; expect`", []);
             return Ok(Vec::new());
         }
         parser.advance();
@@ -145,7 +145,7 @@ fn selector(text: &str) -> Option<String> {
     (is_valid && !text.contains(' ')).then_some(text)
 }
 
-/// With `=`, these names begin answers of their own.
+/// Followed by `=`, these names are assertions of their own in `ANSWER`, and not field comparisons.
 const NOT_FIELDS: [&str; 7] = ["value", "count", "keys", "events", "revision", "hash", "ttl"];
 
 /// A comparison of a field: `db-size<1MB`, `kvs.0.version=2` or `version != "3.5.0"`.
@@ -158,7 +158,7 @@ const FIELD: Custom<Comparison> = custom(field, |comparison| {
 fn field(parser: &mut Parser) -> Parsed<Comparison> {
     let column = parser.column();
     let names = || FIELDS.split(' ');
-    parser.would_take("a field like `db-size<1MB`", []);
+    parser.note_expected("a field like `db-size<1MB`", []);
     let (comparison, tokens) = comparison(parser.rest()).ok_or(Failure::Mismatch)?;
     let Comparison { subject, relation, operand } = &comparison;
     let is_known = |(at, part): &(usize, &str)| match at {
@@ -182,7 +182,8 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     Ok(comparison)
 }
 
-/// The comparison with which some tokens begin, and how many of them it takes.
+/// Parses a comparison at the start of `tokens`, and returns it with the number of tokens that it
+/// spans. Spaces around the operator are optional, so that is one to three.
 fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Comparison, usize)> {
     let mut text = String::new();
     for (index, token) in tokens.take(3).enumerate() {
@@ -191,7 +192,7 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
             TokenKind::Quoted(_) | TokenKind::Semicolon => return None,
             _ => (token.show(), matches!(token, TokenKind::Setting { quoted: true, .. })),
         };
-        // Only a sign can follow the name.
+        // Only an operator can follow the field's name.
         (index == 0 || text.contains(SIGN) || word.starts_with(SIGN)).then_some(())?;
         text += &word;
         let Some((subject, rest)) = text.find(SIGN).map(|at| text.split_at(at)) else { continue };
@@ -207,5 +208,5 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
     None
 }
 
-/// The characters with which the sign of a relation begins.
+/// The characters with which a comparison operator can begin.
 const SIGN: [char; 4] = ['=', '!', '<', '>'];

@@ -47,7 +47,7 @@ syntax! {
     SyncTime::Percentiles(points) = [{points: Set("sync-percentiles", PERCENTILES)}];
 }
 
-/// A percentage has this many decimals, which makes it a number of millionths.
+/// A percentile has up to four decimals, so it is stored in millionths.
 const DECIMALS: u32 = 4;
 
 const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
@@ -70,7 +70,7 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     },
 );
 
-/// What a world needs to have such a disk.
+/// The capabilities that a world needs to provide such a disk.
 pub fn needs_of_model(model: &DiskModel) -> impl Iterator<Item = Capability> + use<> {
     let is_limited = model.bandwidth.or(model.iops).is_some();
     let slow = model.sync.as_ref().map(|_| Capability::SlowDisks);

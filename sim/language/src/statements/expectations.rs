@@ -132,7 +132,7 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
                 `p99.9`"),
         },
         _ => {
-            parser.would_take("a percentile like `p99`", PERCENTILE.words());
+            parser.note_expected("a percentile like `p99`", PERCENTILE.words());
             return Err(Failure::Mismatch);
         }
     };

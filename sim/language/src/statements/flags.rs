@@ -15,7 +15,7 @@ use crate::value::{quoted, quoted_if_needed};
 /// Any number of flags, up to the end of the line.
 pub const FLAGS: Custom<Vec<Flag>> = custom(parse, |all| all.iter().map(Flag::to_string).collect());
 
-/// Settings of statements, which are never taken for the flag of a patched server.
+/// Names of statements' own settings. Any other unknown name is passed to the server as a flag.
 const NO_FLAGS: [&str; 6] = ["size", "wipe", "via", "timeout", "within", "for"];
 
 /// Only a world of real processes can choose among server binaries, set their variables, or have
@@ -42,7 +42,8 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
         let column = parser.column();
         let long = flags::long(name).to_owned();
-        // The server judges any other name, since it may have been patched.
+        // Other unknown names are left for the server to reject, because a patched server may have
+        // new flags.
         if NO_FLAGS.contains(&name.as_str()) || !quoted && looks_misspelt(&long) {
             break;
         }
@@ -56,7 +57,7 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
             false => value.split('|').map(str::to_owned).collect(),
         };
         // Quoted values are not validated, so that a script can test how a member rejects them.
-        let wrong = choices.iter().find(|choice| !flags::values(&long).hold(choice));
+        let wrong = choices.iter().find(|choice| !flags::values(&long).accepts(choice));
         if !*quoted && let Some(wrong) = wrong {
             return Err(Failure::At(column, wrong_value(name, &long, wrong)));
         }
@@ -66,7 +67,7 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     if let Some(problem) = dashed(parser) {
         return Err(Failure::At(parser.column(), problem));
     }
-    parser.would_take("an etcd flag with its value", spellings());
+    parser.note_expected("an etcd flag with its value", spellings());
     Ok(given)
 }
 
@@ -85,7 +86,7 @@ fn dashed(parser: &Parser) -> Option<Problem> {
     })
 }
 
-/// What is wrong with a flag's value, and what was probably meant.
+/// The error for a flag's invalid value, with a suggested correction.
 fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
     let values = flags::values(long);
     let words = if let flags::Values::Words(words) = values { words } else { &[] };
@@ -99,7 +100,7 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 impl fmt::Display for Flag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = flags::short(&self.name);
-        let is_odd = |value| !flags::values(&self.name).hold(value) || looks_misspelt(&self.name);
+        let is_odd = |value| !flags::values(&self.name).accepts(value) || looks_misspelt(&self.name);
         match self.choices.as_slice() {
             [value] if value.contains('|') || is_odd(value) => {
                 write!(f, " {name}={}", quoted(value))

@@ -125,7 +125,7 @@ fn check_authority(parser: &Parser, name: &str) -> Valid {
     })
 }
 
-/// Whether settings have these paths, which only the clients do without.
+/// Whether the settings have all these paths. The clients need none, because they have no files.
 pub fn has_paths(targets: &Targets, settings: &Settings, paths: &[&str]) -> bool {
     *targets == [Target::Clients] || paths.iter().all(|it| settings.has(it))
 }

@@ -108,7 +108,7 @@ fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target
     let roles: Vec<&str> = ROLES.iter().filter(|it| is_allowed(&it.1)).map(|it| it.0).collect();
     let what = format!("a member ({}) or {}", parser.members.join(", "), roles.join(", "));
     let hosts: Vec<String> = parser.hosts().cloned().collect();
-    parser.would_take(&what, hosts.iter().map(String::as_str).chain(roles));
+    parser.note_expected(&what, hosts.iter().map(String::as_str).chain(roles));
     Err(Failure::Mismatch)
 }
 
@@ -119,7 +119,7 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     let is_plain = word.starts_with(|first: char| first.is_ascii_alphabetic())
         && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
     if !is_plain {
-        parser.would_take("a name like `n1`", []);
+        parser.note_expected("a name like `n1`", []);
         return Err(Failure::Mismatch);
     }
     if parser.is_host(&word) {

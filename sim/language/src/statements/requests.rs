@@ -279,7 +279,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     }
     let via = anywhere(parser, &VIA)?;
     let timeout = anywhere(parser, &TIMEOUT)?;
-    // The name of a watch stands for the watch.
+    // On a watch, `as=` names the watch and not a revision, so `WATCH_END` parses it.
     let is_watch = parser.peek_word().is_some_and(|keyword| keyword.starts_with("watch"));
     let name = if is_watch { None } else { anywhere(parser, &NAMED)? };
     let column = parser.column();
@@ -289,7 +289,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if is_open && (via.is_some() || timeout.is_some()) {
         return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
     }
-    parser.would_take("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
+    parser.note_expected("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
     let column = parser.column();
     let expect = ANSWERS.parse(parser)?;
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
@@ -415,7 +415,7 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
     let is_nested = parser.takes("(");
     let keywords: &[&str] = if is_nested { &["txn"] } else { &["put", "get", "delete"] };
     if !keywords.contains(&parser.peek_word().unwrap_or_default()) {
-        parser.would_take(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
+        parser.note_expected(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
         return Err(Failure::Mismatch);
     }
     let is_whole =

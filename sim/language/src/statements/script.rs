@@ -224,7 +224,7 @@ syntax! {
     BackupDamage::NoHash = ["no-hash"];
 }
 
-/// One member by its name, since two hosts cannot have the same address.
+/// Accepts only a single named member, because two hosts cannot have the same address.
 const HOSTS: Custom<Vec<Target>> =
     custom(|parser| Ok(vec![Target::Name(MEMBER.parse(parser)?)]), |it| TARGETS.print(it));
 

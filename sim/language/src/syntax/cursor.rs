@@ -93,8 +93,9 @@ impl Parser {
         self.cursor.hints.push((self.column()..=last, hint));
     }
 
-    /// Notes what would have been valid here. `words` are the candidates for a suggestion.
-    pub fn would_take<'w>(&mut self, what: &str, words: impl IntoIterator<Item = &'w str>) {
+    /// Records what would have been valid here, for the error message. `words` are the candidates
+    /// for a suggestion.
+    pub fn note_expected<'w>(&mut self, what: &str, words: impl IntoIterator<Item = &'w str>) {
         let words = words.into_iter().map(str::to_owned).collect();
         self.hint(0, Hint::Described(what.to_owned(), words));
     }
@@ -149,7 +150,7 @@ impl Parser {
         let found = words.iter().position(|word| self.peek_word() == Some(word));
         match found {
             Some(_) => self.advance(),
-            None => self.would_take(&format!("{what} ({})", words.join(", ")), words),
+            None => self.note_expected(&format!("{what} ({})", words.join(", ")), words),
         }
         found.ok_or(Failure::Mismatch)
     }

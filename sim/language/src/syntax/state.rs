@@ -1,4 +1,4 @@
-//! What a piece of syntax may know of the script around it.
+//! The parser's state: the current line, and the names that a statement can refer to.
 
 use super::cursor::{Cursor, Parsed, invalid};
 use crate::lexer;

@@ -21,7 +21,7 @@ impl<T> Syntax for Word<T> {
             parser.advance();
             return Ok(value);
         }
-        parser.would_take(self.0, []);
+        parser.note_expected(self.0, []);
         Err(Failure::Mismatch)
     }
 

@@ -26,7 +26,7 @@ pub enum AuthCall {
 }
 
 impl AuthCall {
-    /// Whether it changes nothing.
+    /// Whether the request only reads.
     pub const fn is_read(&self) -> bool {
         use AuthCall::{RoleGet, RoleList, Status, UserGet, UserList};
         matches!(self, Status | UserGet { .. } | UserList | RoleGet { .. } | RoleList)

@@ -70,7 +70,7 @@ pub struct DeleteRange {
     pub prev_kv: bool,
 }
 
-/// What a comparison looks at, with the value it is compared to.
+/// The field that a comparison reads, with the value that it is compared to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     Version(i64),
@@ -80,7 +80,7 @@ pub enum Target {
     Lease(i64),
 }
 
-/// How it is compared: "stored OP given".
+/// The operator of a comparison. The stored value is on its left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operator {
     Equal,
@@ -186,8 +186,8 @@ pub enum Call {
         target: u64,
     },
     Status,
-    /// A GET of a page on the client port, such as `/metrics` or `/readyz?verbose`. Any status but
-    /// 200 is a failure, whose text is `HTTP 503: ` and the body.
+    /// An HTTP GET on the client port, such as `/metrics` or `/readyz?verbose`. Any status but 200
+    /// is a failure, whose text is the status and the body: `HTTP 503: ...`.
     Http {
         path: String,
     },
@@ -226,7 +226,8 @@ pub enum Call {
 
 /// Placeholder for a reply field that an imported history does not record.
 pub const UNRECORDED: i64 = i64::MIN;
-/// The create revision of an imported put of which it is known only that its key existed before.
+/// Placeholder for a create revision in an imported history that only shows that the key existed
+/// before a put.
 pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// A key with its value and history counters.
@@ -396,11 +397,11 @@ pub struct Reply {
 /// How an operation ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It succeeded.
+    /// The operation succeeded.
     Ok(Reply),
-    /// It certainly had no effect and never will.
+    /// The operation failed with this error. It had no effect, and never will.
     Fail(String),
-    /// It may have taken effect, or may do so later.
+    /// The operation failed with this error, but it may have taken effect or may still do so.
     Unknown(String),
 }
 
@@ -435,13 +436,14 @@ pub struct WatchMessage {
     pub cancel_reason: String,
     pub compact_revision: i64,
     pub fragment: bool,
-    /// Answer to a progress request of the client (watch id -1), or a notification.
+    /// Whether this is a progress notification, or the response to a progress request (watch ID
+    /// -1).
     pub progress: bool,
     pub events: Vec<Event>,
 }
 
 impl Txn {
-    /// Whether no branch of it writes.
+    /// Whether no branch of the transaction writes, including nested transactions.
     pub fn is_read(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             TxnOp::Range(_) => true,

@@ -16,7 +16,7 @@ pub struct Contender {
 }
 
 impl Contender {
-    /// Its key: the name, a slash, and the lease in hexadecimal.
+    /// The contender's key: the name, a slash, and the lease ID in hexadecimal.
     pub fn key(&self) -> Blob {
         let sign = if self.lease < 0 { "-" } else { "" };
         let end = format!("/{sign}{:x}", self.lease.unsigned_abs());

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The counters and gauges of etcd and gRPC on a page of metrics, rounded down. A series is named
-/// as on the page, less the quotes: `grpc_server_started_total{grpc_method=Put,...}`. The count of
-/// a histogram is a counter. The hundreds of gRPC series that are zero are left out.
+/// The counters and gauges of etcd and gRPC in a `/metrics` response, rounded down. A series is
+/// named as in the response, without the quotes: `grpc_server_started_total{grpc_method=Put,...}`.
+/// The count of a histogram is a counter. The hundreds of gRPC series that are zero are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metrics {
     pub counters: BTreeMap<String, i64>,
@@ -29,7 +29,7 @@ impl Metrics {
     ///
     /// # Errors
     ///
-    /// With the first line that is neither a comment nor a sample.
+    /// Returns the first line that is neither a comment nor a sample.
     pub fn read(page: &str) -> Result<Metrics, &str> {
         let mut metrics = Metrics::default();
         let mut kind = "";

@@ -9,7 +9,7 @@ use crate::{
     PerMember, RunRecord, Severity, Time,
 };
 
-/// A kind of fault in words, with `#` for its members: for one, and for several.
+/// Describes a kind of fault, in the singular and in the plural. `#` stands for the members' names.
 type Phrase = [&'static str; 2];
 
 const WIPED: Phrase = ["the disk of # was wiped", "the disks of # were wiped"];
@@ -29,7 +29,7 @@ const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED,
 const CAUSES_MAX: usize = 4;
 
 /// A fault of one kind, on all the members that one nemesis event concerns.
-struct Struck<'a> {
+struct FaultPhrase<'a> {
     phrase: Phrase,
     members: BTreeSet<MemberIndex>,
     links: &'a [(LinkEnd, LinkEnd)],
@@ -50,7 +50,8 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
             event.at == *at && event.fault_events.contains(fault_event)
         })
     };
-    // A script goes on at the instant of the answer that it has waited for.
+    // A script continues at the very instant at which a response arrives. So a fault with the same
+    // time as that response came after it.
     let [_, last] = super::loss::ends(history, finding);
     let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
     let is_later = |event: &NemesisEvent| {
@@ -61,8 +62,8 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     if let Some(causes) = run.is_shrunk.then(|| causes(run, finding, earlier())).flatten() {
         return format!(" after {causes}");
     }
-    let faults: Vec<Struck<'_>> =
-        earlier().filter_map(|it| struck(history, it, finding.at)).collect();
+    let faults: Vec<FaultPhrase<'_>> =
+        earlier().filter_map(|it| main_fault(history, it, finding.at)).collect();
     let Some(latest) = faults.last() else {
         let is_start = |event: &NemesisEvent| {
             matches!(event.fault_events.first(), Some(FaultEvent::Started(_)))
@@ -80,7 +81,7 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     };
     let alike = faults.iter().filter(|it| it.phrase == permanent.phrase);
     let members = alike.flat_map(|it| it.members.iter().copied()).collect();
-    let text = Struck { phrase: permanent.phrase, members, links: &[] }.describe(history);
+    let text = FaultPhrase { phrase: permanent.phrase, members, links: &[] }.describe(history);
     if latest.phrase == permanent.phrase {
         return format!(" after {text}");
     }
@@ -98,7 +99,7 @@ fn causes<'a>(
     let stalls = run.evidence.stalls.iter().filter(|it| it.at <= finding.at);
     let places = BTreeSet::from_iter(stalls.map(|it| it.place.clone()));
     let faults = events.filter_map(|event| {
-        let fault = struck(history, event, finding.at)?;
+        let fault = main_fault(history, event, finding.at)?;
         let mut text = fault.describe(history);
         if fault.phrase == STALLED && (1..=CAUSES_MAX).contains(&places.len()) {
             text += &format!(" at {}", words::and(places.iter().cloned().collect()));
@@ -126,13 +127,14 @@ pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) ->
     if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }
 
-/// The gravest fault of a nemesis event, if it has one, as seen from the time `now`.
-fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<Struck<'a>> {
+/// The most serious fault of a nemesis event, if it has one. A member that is up again by `now` is
+/// described as restarted.
+fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<FaultPhrase<'a>> {
     let is_back = |member: &MemberIndex| {
         history.facts().processes.starts(*member).any(|at| (event.at..=now).contains(&at))
     };
     let one =
-        |phrase, member: &MemberIndex| Struck { phrase, members: [*member].into(), links: &[] };
+        |phrase, member: &MemberIndex| FaultPhrase { phrase, members: [*member].into(), links: &[] };
     let has_exited = |member: &MemberIndex| {
         history.own_exits().any(|it| (it.at, it.member) == (event.at, *member))
     };
@@ -146,7 +148,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
             FaultEvent::Copied { to, .. } => (1, one(COPIED, to)),
             FaultEvent::Wiped(member) => (2, one(WIPED, member)),
             FaultEvent::Elsewhere(member) => (3, one(MOVED, member)),
-            // Its damage is what the power loss discarded of synced data.
+            // Damage in the same event means that the power loss discarded synced data.
             FaultEvent::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
             FaultEvent::PowerLost(member) => (4, one(["# lost power"; 2], member)),
             FaultEvent::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
@@ -160,7 +162,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
             }
         })
     });
-    let mut graded: Vec<(u8, Struck<'a>)> = graded.collect();
+    let mut graded: Vec<(u8, FaultPhrase<'a>)> = graded.collect();
     graded.sort_by_key(|(grade, _)| *grade);
     graded.into_iter().map(|(_, it)| it).reduce(|mut gravest, other| {
         if other.phrase == gravest.phrase {
@@ -170,7 +172,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
     })
 }
 
-fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
+fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
     let phrase = match fault.kind {
         FaultKind::Partition => ["links of # were blocked"; 2],
         FaultKind::Link => ["links of # were degraded"; 2],
@@ -185,16 +187,16 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
         FaultKind::DiskError => ["the disk of # became faulty", "the disks of # became faulty"],
         FaultKind::Damage | FaultKind::BitRot => DAMAGED,
         FaultKind::Clock => ["the clock of # was skewed", "the clocks of # were skewed"],
-        // The first two show when the process ends.
+        // A crash point or a stop is described by the event in which the process ends.
         FaultKind::CrashPoint | FaultKind::Stop | FaultKind::Operation => return None,
     };
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
     let members = fault.members.iter().copied().chain(ends).collect();
     let links = if fault.kind == FaultKind::Partition { &fault.links[..] } else { &[] };
-    Some(Struck { phrase, members, links })
+    Some(FaultPhrase { phrase, members, links })
 }
 
-impl Struck<'_> {
+impl FaultPhrase<'_> {
     fn describe(&self, history: &History) -> String {
         let is_in_all = |member: &MemberIndex| {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))

@@ -21,9 +21,9 @@ pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i6
 
 /// Acknowledged writes that are gone.
 pub struct Lost {
-    /// How many.
+    /// The number of lost writes.
     pub count: u64,
-    /// The revision of the newest.
+    /// The revision of the newest lost write.
     pub revision: i64,
 }
 

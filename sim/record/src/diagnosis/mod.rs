@@ -32,8 +32,8 @@ pub struct Diagnosis<'a> {
     pub evidence: String,
     /// The other violated rules with their numbers of findings, in order of precedence.
     pub consequences: Vec<(String, u64)>,
-    /// The signatures of the failures that do not follow from the primary one: other assertions of
-    /// applications, and the other expectations of a scenario that has missed one.
+    /// The signatures of independent failures: applications' other assertions and, if the primary
+    /// finding is a failed expectation, the other failed expectations.
     pub also: Vec<String>,
 }
 
@@ -74,9 +74,10 @@ impl<'a> Diagnosis<'a> {
 /// Puts a run's primary finding first, and likewise among the expected ones. Sets the signature,
 /// and raises the verdict to that of the findings. Call it after any change to the findings.
 ///
-/// The primary finding has the worst severity. Among those, it is the loss of acknowledged writes
-/// with the disks of a majority, since raft promises nothing from then on; otherwise it is the
-/// earliest finding of the rule with the first precedence. Expectations keep the script's order.
+/// The primary finding has the worst severity. Among those, a loss of acknowledged writes with the
+/// disks of a majority comes first, because Raft promises nothing from then on. Otherwise the rule
+/// that comes first in `rules/table.rs` wins, with its earliest finding. Failed expectations keep
+/// the script's order.
 pub fn rank(run: &mut RunRecord) {
     for findings in [&mut run.findings, &mut run.expected] {
         findings.sort_by_cached_key(|finding| {

@@ -9,7 +9,8 @@ use crate::{Finding, Operation, Rule, RunRecord};
 const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost: {revisions}";
 /// The sentence for a rule that is not built in.
 const UNKNOWN: &str = "A check failed{after}: {why}";
-/// Rules that show a risk to have become harm, the gravest first.
+/// Rules that show actual harm, the most serious first. Such a finding replaces "… at risk" in the
+/// sentence.
 const HARMS: [Rule; 3] = [Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
 /// Maximum number of characters shown of a request.
 const CALL_CHARS_MAX: usize = 40;
@@ -30,7 +31,7 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
         // Without a comma, the faults would seem to belong to the last clause.
         template.push_str(if template.ends_with("{revisions}") { "{after}" } else { "{, after}" });
     }
-    // One pass, since keys and messages may hold braces too.
+    // Replace all placeholders in one pass, because keys and messages may contain braces too.
     let mut parts = template.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for (name, rest) in parts.filter_map(|part| part.split_once('}')) {

@@ -3,19 +3,19 @@
 
 use crate::{Call, Claim, Finding, History, Internals, ProcessExit, Rule, RunRecord};
 
-/// `checker/rule` and, in parentheses: for a crash the shape of its message, for divergence whether
-/// it began with loaded data, for a missing permission check the kind of request, and for an
-/// application what it has claimed.
+/// Returns `checker/rule`, for some rules with a detail in parentheses. That detail is the
+/// simplified message of a crash, the point at which replicas diverged, the kind of request that
+/// lacked a permission check, or an application's assertion or resource.
 pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let name = finding.signature();
     let detail = match finding.known_rule() {
-        Some(Rule::ReplicaDivergence) => onset(&run.internals, finding).map(str::to_owned),
+        Some(Rule::ReplicaDivergence) => divergence_point(&run.internals, finding).map(str::to_owned),
         Some(Rule::NotAllowed) => request(&run.history, finding).map(str::to_owned),
         Some(Rule::AppTwoHolders | Rule::AppTwoLiveHolders | Rule::PausedHolder) => {
-            held(&run.history, finding)
+            contested_resource(&run.history, finding)
         }
         _ if finding.detail.is_some() => finding.detail.clone(),
-        _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
+        _ => exit(&run.history, finding).map(|exit| stable_words(&exit.reason)),
     };
     match detail.filter(|it| !it.is_empty()) {
         Some(detail) => format!("{name} ({detail})"),
@@ -23,8 +23,9 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     }
 }
 
-/// How the member that diverged had just loaded its state, if it had.
-fn onset(internals: &Internals, finding: &Finding) -> Option<&'static str> {
+/// Says whether the member diverged just as it had loaded its state: `at a restart` or `at a
+/// snapshot`.
+fn divergence_point(internals: &Internals, finding: &Finding) -> Option<&'static str> {
     let here = (finding.at, *finding.members.first()?);
     let process = internals.applied.iter().find(|it| (it.at, it.member) == here)?.incarnation;
     let first =
@@ -53,8 +54,8 @@ fn request(history: &History, finding: &Finding) -> Option<&'static str> {
     })
 }
 
-/// The name of what has two holders.
-fn held(history: &History, finding: &Finding) -> Option<String> {
+/// The name of the exclusive resource that has two holders.
+fn contested_resource(history: &History, finding: &Finding) -> Option<String> {
     let claims = &history.app_on(*finding.members.first()?)?.claims;
     let mut then = claims.iter().filter(|it| it.latest == finding.at).map(|it| &it.claim);
     then.find_map(|claim| match claim {
@@ -70,9 +71,10 @@ pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a Pr
     history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
-/// A message's plain words, tests and source files. Other names, numbers and directories differ
-/// between runs, builds or machines.
-fn shape(message: &str) -> String {
+/// Reduces a message to its plain words, and the names of tests and source files. Numbers, IDs and
+/// directories differ between runs, builds or machines, and would split one bug into many
+/// signatures.
+fn stable_words(message: &str) -> String {
     let words = message
         .split(|character: char| character.is_whitespace() || ",:;()[]\"".contains(character));
     let plain = words.filter_map(|word| {

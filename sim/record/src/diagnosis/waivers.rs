@@ -1,4 +1,4 @@
-//! Says which event has waived which obligations.
+//! Explains which checks were waived by exemptions, and which event caused each exemption.
 
 use crate::{CheckReport, Exemption, History, RunRecord, Time, Waived, words};
 

@@ -20,7 +20,7 @@ pub struct App {
     pub clients: BTreeSet<ClientId>,
     /// Why some of its calls are not in the history, if some are not: `it uses TLS`.
     pub unread: Option<String>,
-    /// When the first such call began.
+    /// When the first unrecorded call began.
     #[serde(default)]
     pub unread_since: Time,
     /// The hosts of the other applications that it calls, with any protocol.
@@ -29,34 +29,35 @@ pub struct App {
     /// The `callees` to which it had a connection that could not be decoded.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unread_callees: BTreeSet<MemberIndex>,
-    /// What the sandbox has refused it, in order.
+    /// The operations that the sandbox has refused to this application, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<Refused>,
-    /// What it has claimed, in order.
+    /// The claims that the application has printed, in order.
     pub claims: Vec<TimedClaim>,
-    /// If it is a sidecar, the programs that it has executed, in order. It is the first of them.
+    /// For a sidecar, the programs that it has executed, in order, beginning with the sidecar
+    /// itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<ScriptCommand>,
 }
 
-/// Something that an application keeps doing, and must take up again after faults.
+/// Something that an application does continually, and must resume after faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Activity {
-    /// It has a key on a lease that it renews.
+    /// The application has a key with a lease that it renews.
     Registered,
-    /// It renews a lease, or is granted new ones.
+    /// The application renews a lease, or is granted new ones.
     Renewing,
-    /// It has a watch that can deliver events.
+    /// The application has a watch that can deliver events.
     Watching,
-    /// Its reads or writes of keys succeed.
+    /// The application's reads or writes of keys succeed.
     Calling,
-    /// Its writes of keys succeed.
+    /// The application's writes of keys succeed.
     Writing,
 }
 
 impl Activity {
-    /// Their words in the scenario language.
+    /// The activities by their keywords in a scenario.
     pub const WORDS: [(&'static str, Activity); 5] = [
         ("registered", Activity::Registered),
         ("renewing", Activity::Renewing),
@@ -65,7 +66,7 @@ impl Activity {
         ("writing", Activity::Writing),
     ];
 
-    /// What an application does, with keys that have a prefix: `watch "/jobs/"`.
+    /// Describes the activity as a verb phrase, with the prefix of its keys: `watch "/jobs/"`.
     pub fn describe(self, prefix: Option<&str>) -> String {
         let keys = prefix.map_or("a key".to_owned(), |it| format!("{it:?}"));
         match self {
@@ -83,15 +84,16 @@ impl Activity {
 pub struct ScriptCommand {
     /// Its command line, without passwords.
     pub line: String,
-    /// It has exited with a code other than 0.
+    /// Whether the program has exited with a code other than 0.
     pub has_failed: bool,
     /// The line of its output that best says why it failed.
     pub error: String,
-    /// Its disk operations, by the numbers that a crash point of the sidecar has for them.
+    /// The program's disk operations, each with the `count=` at which `kill-at` would hit it.
     pub operations: Vec<(u64, DiskOperation)>,
 }
 
-/// What a program does to a disk. A crash is likeliest to do harm after the first kinds.
+/// A kind of disk operation. The variants are ordered by how likely a crash after them is to do
+/// harm, the likeliest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
@@ -102,7 +104,8 @@ pub enum DiskOperation {
     Write,
 }
 
-/// Something that Linux would have given to an application's process, and the sandbox did not.
+/// An operation that the sandbox has refused to an application's process, although Linux would have
+/// allowed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
     /// When the process first asked for it.
@@ -142,7 +145,7 @@ pub enum Claim {
 pub struct Holding {
     /// What is held.
     pub name: String,
-    /// Tells the holders within one process apart; may be empty.
+    /// Distinguishes the holders within one process; may be empty.
     #[serde(default)]
     pub holder: String,
 }
@@ -150,11 +153,11 @@ pub struct Holding {
 /// An assertion, in the terms of Antithesis' SDKs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assertion {
-    /// What it asserts.
+    /// The kind of assertion.
     pub kind: AssertionKind,
     /// Its name.
     pub message: String,
-    /// Its condition; `None` if it is only declared.
+    /// The value of the condition; `None` if the assertion is only declared, and not evaluated.
     pub holds: Option<bool>,
     /// `file:line`; may be empty.
     pub location: String,
@@ -197,7 +200,8 @@ impl Assertion {
         text
     }
 
-    /// If it asks something of some run, whether this evaluation provides that.
+    /// For an assertion that some run must reach or satisfy, whether this evaluation does. `None`
+    /// for other kinds.
     fn is_reached(&self) -> Option<bool> {
         match self.kind {
             AssertionKind::Sometimes => Some(self.holds == Some(true)),
@@ -208,13 +212,13 @@ impl Assertion {
 }
 
 impl Finding {
-    /// Whether it is a violated assertion of an application. Each of those is a failure of its own,
-    /// and neither a repetition nor a consequence of another.
+    /// Whether the finding is a violated assertion of an application. Each of those counts as a
+    /// separate failure, and never as a repetition or a consequence of another.
     pub fn is_assertion(&self) -> bool {
         self.is(Rule::Always) || self.is(Rule::Unreachable)
     }
 
-    /// Whether an expectation of the scenario was not met.
+    /// Whether the finding is a failed expectation of the scenario.
     pub fn is_expectation(&self) -> bool {
         self.checker == "expect"
     }
@@ -307,7 +311,7 @@ impl History {
         self.operations.iter().filter(|it| app.clients.contains(&it.client))
     }
 
-    /// The TTL of an application's last grant or renewal of a lease by a time.
+    /// The TTL of the last lease that an application was granted or has renewed, up to `at`.
     pub fn ttl_of(&self, app: &App, at: Time) -> Option<Duration> {
         self.calls_of(app)
             .rev()
@@ -316,8 +320,9 @@ impl History {
             .map(|it| it.1)
     }
 
-    /// An application that has tested nothing, because neither it nor an application that it is
-    /// connected with got an answer from etcd. A sidecar may work on files alone.
+    /// Finds an application that has tested nothing, because neither it nor an application that it
+    /// is connected with got a response from etcd. A sidecar that ran commands does not count,
+    /// since it may work on files alone.
     pub fn unconnected_app(&self) -> Option<&App> {
         let is_own = |operation: &Operation, app: &App| {
             self.app_of(operation.client).is_some_and(|it| it.host == app.host)
@@ -342,7 +347,8 @@ impl History {
         self.operations.iter().filter(|it| self.app_of(it.client).is_none())
     }
 
-    /// The assertions that some run must satisfy, by message, and whether this run has.
+    /// The applications' coverage goals: each assertion that some run must satisfy, by message, and
+    /// whether this run has satisfied it.
     pub fn app_goals(&self) -> BTreeMap<&str, bool> {
         let mut by_kind = BTreeMap::new();
         let mut goals = BTreeMap::new();

@@ -45,7 +45,7 @@ impl ApiRequest {
         })
     }
 
-    /// Its kind, as `on=` of a nemesis names it.
+    /// The request's kind, as the parameter `on=` of a nemesis names it.
     pub fn kind(&self) -> &'static str {
         match self.verb.as_str() {
             "watch" => "watch",
@@ -66,8 +66,8 @@ impl ApiRequest {
 pub struct Object(pub Value);
 
 impl Object {
-    /// The objects among some keys that tell what users and controllers have done. That leaves out
-    /// Events, Leases, garbage and the API server's own objects.
+    /// The objects under these keys that show what users and controllers have done. Events, Leases,
+    /// objects whose owners are gone, and the API server's own objects are left out.
     pub fn all(keys: &[KeyValue]) -> Vec<Object> {
         const SERVER: [&str; 2] =
             ["kube-apiserver", "api-priority-and-fairness-config-producer-v1"];
@@ -131,7 +131,8 @@ impl Object {
         self.metadata("managedFields")[0]["manager"] == manager
     }
 
-    /// Its desired state as JSON. The status is left out, because it may tell of past faults.
+    /// The object's desired state as JSON. The status is left out, because it may record past
+    /// faults.
     pub fn content(&self) -> String {
         self.0.get("spec").or(self.0.get("data")).map(Value::to_string).unwrap_or_default()
     }
@@ -178,7 +179,8 @@ impl History {
         })
     }
 
-    /// The longest duration of a Lease that elects a controller's leader, as far as it was read.
+    /// The longest duration of any Lease by which controllers elect a leader, among the objects
+    /// that the scenario has read.
     pub fn election_lease(&self) -> Option<Duration> {
         let objects = self.registry_reads().flatten().filter_map(Object::read);
         let leases =

@@ -13,19 +13,20 @@ pub struct Load {
     /// Nothing before this time is measured. It is when the first workload began, or when the last
     /// `warm-up` ended.
     pub begins: Option<Time>,
-    /// Whether a workload has begun. Otherwise nothing is offered at a rate.
+    /// Whether a workload has begun. Without one, requests have no schedule.
     pub is_paced: bool,
     /// When the workloads were stopped, if they were.
     pub ends: Option<Time>,
     /// When a rate began to ramp, and when it had reached its end.
     pub ramp: Option<(Time, Time)>,
-    /// When operations were due that were invoked later than that.
+    /// For each operation that was invoked late, the time at which it was due.
     pub late: BTreeMap<OpId, Time>,
     /// The attempts after which a client tried the same request again.
     pub retried: BTreeSet<OpId>,
-    /// When requests were due that no client was free to send, each with its client's last one.
+    /// The requests that were never sent because no client was free. Each has the time at which it
+    /// was due, and its client's last operation.
     pub unsent: Vec<(Time, OpId)>,
-    /// In a simulated benchmark, a reading at `begins`, and one at `ends`.
+    /// In a simulated benchmark, the hardware's usage at `begins` and at `ends`.
     pub usage: Vec<Usage>,
 }
 
@@ -43,13 +44,13 @@ impl Load {
 /// The speed of the simulated hardware at one time, and how much it was used until then.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// The time.
+    /// The time of the reading.
     pub at: Time,
-    /// Who led.
+    /// The leader at that time.
     pub leader: Option<MemberIndex>,
     /// The voters.
     pub voters: Vec<MemberIndex>,
-    /// By member, and then that of the clients.
+    /// The usage of each member's host, and last that of the clients' host.
     pub hosts: Vec<HostUsage>,
 }
 
@@ -60,29 +61,31 @@ pub struct HostUsage {
     pub cores: u32,
     /// The virtual CPU time of all cores together.
     pub cpu_ns: u64,
-    /// The median time of a sync that no limit holds up.
+    /// The median time of a sync that is not throttled.
     pub sync_ns: u64,
-    /// The time in which the disk's limit on IOPS allows the requests so far.
+    /// How long the disk's requests so far would take at its IOPS limit.
     pub iops_ns: u64,
-    /// The time in which the disk's bandwidth allows the bytes so far.
+    /// How long the disk's bytes so far would take at its bandwidth limit.
     pub bandwidth_ns: u64,
-    /// Those bytes. They are counted only if the disk has a limit.
+    /// The bytes that count against the bandwidth limit. They are counted only if the disk has a
+    /// limit.
     #[serde(default)]
     pub bytes: u64,
-    /// The syncs that have sent them.
+    /// The number of syncs that have written those bytes.
     #[serde(default)]
     pub syncs: u64,
     /// Its link to each of [`Usage::hosts`].
     pub links: Vec<LinkUsage>,
 }
 
-/// One direction between two hosts.
+/// The usage of one direction of the link between two hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkUsage {
     /// Its mean latency.
     pub latency_ns: u64,
-    /// For how long its bandwidth was in use, if that has a limit.
+    /// How long the link was busy sending, if its bandwidth is limited.
     pub sending_ns: u64,
-    /// The longest that one of its connections has waited in all with TCP's largest window.
+    /// The longest total time for which one connection was blocked although its TCP window had
+    /// reached the maximum.
     pub window_full_ns: u64,
 }

@@ -23,8 +23,8 @@ pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
 use crate::Imported;
 
-/// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
-/// retired, and its successor has a new number.
+/// A logical client, which sends one request at a time, like a process in Jepsen. After an unknown
+/// outcome the client is retired, and its successor gets a new number.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -55,7 +55,7 @@ pub struct Operation {
     /// `None` if the client has no login of its own and uses the scenario's latest one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<OpId>,
-    /// The order of its invocation and completion among those with the same time.
+    /// Orders the operation's invocation and completion among other events with the same time.
     #[serde(default)]
     pub sequence: Sequence,
 }
@@ -77,7 +77,7 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Later than everything.
+    /// A moment after all others.
     pub const NEVER: Moment = Moment { at: Time::NEVER, number: u32::MAX };
 
     /// The first moment at a time.
@@ -102,7 +102,7 @@ impl Operation {
         self.completion() < other.invocation()
     }
 
-    /// The lease that it has granted or renewed, and the TTL.
+    /// If the operation has granted or renewed a lease, that lease's ID and TTL.
     pub fn renewal(&self) -> Option<(i64, Duration)> {
         let (Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s }) =
             self.reply()?.body
@@ -143,7 +143,7 @@ pub struct Watched {
 /// nemesis event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessExit {
-    /// When.
+    /// The time of the exit.
     pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
@@ -156,9 +156,9 @@ pub struct ProcessExit {
     /// The process had been sent SIGTERM.
     #[serde(default)]
     pub requested: bool,
-    /// The scenario expects it.
+    /// Whether the scenario expects this exit.
     pub expected: bool,
-    /// What had happened to the member that may make a correct process exit.
+    /// The conditions that held for the member, and under which a correct process may exit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<ExitCause>,
     /// The stacks that Go has printed, if the process has crashed.
@@ -192,7 +192,7 @@ pub enum ExitCause {
     Damage,
     /// The member's removal was requested, and it has logged that it learned of it.
     Removal,
-    /// The member joins a cluster during faults, or after its removal.
+    /// The member was joining a cluster during faults, or after its own removal.
     Joining,
     /// A fault has made the first calls of an application fail.
     FailedStart,
@@ -214,7 +214,8 @@ pub struct Settings {
     /// After healing, every operation through a survivor must succeed once this has passed, and
     /// every watch must have delivered what was written before.
     pub recovery_within_ms: u64,
-    /// The smallest `--quota-backend-bytes` of any process: such a database takes no writes.
+    /// The smallest `--quota-backend-bytes` of any process. A database of this size may refuse
+    /// writes.
     pub quota_bytes: u64,
     /// The smallest `--max-request-bytes` of any member.
     pub max_request_bytes: u64,
@@ -264,12 +265,12 @@ pub struct Restored {
     pub peer_urls: Vec<String>,
     /// Its members, restored or joined later, each with the time it entered the cluster.
     pub entered: Vec<(MemberIndex, Time)>,
-    /// What the snapshot holds, if that is known.
-    #[serde(default, skip_serializing_if = "is_kept_out")]
+    /// The snapshot's content, if it is known.
+    #[serde(default, skip_serializing_if = "is_absent_or_private")]
     pub content: Option<Imported>,
 }
 
-fn is_kept_out(content: &Option<Imported>) -> bool {
+fn is_absent_or_private(content: &Option<Imported>) -> bool {
     content.as_ref().is_none_or(|it| it.is_private)
 }
 
@@ -288,7 +289,7 @@ pub struct QuietPeriod {
 /// requirement is met, so the requirement counts as checked although its deadline had not come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
-    /// What it waited for.
+    /// The requirement that the runner waited for.
     pub what: Awaited,
     /// The members that it waited for.
     pub members: Vec<MemberIndex>,
@@ -298,12 +299,12 @@ pub struct Wait {
     pub until: Time,
 }
 
-/// What the runner waits for before a run ends.
+/// A requirement that the runner waits for before it ends a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Awaited {
-    /// A stretch in which the survivors keep one leader and fail no request. Only that stretch is
-    /// recorded.
+    /// The surviving members keep one leader and fail no request for a while. Only that final
+    /// interval is recorded.
     Service,
     /// The open watches catch up, after the last request of the workloads.
     Delivery,
@@ -311,8 +312,8 @@ pub enum Awaited {
     Expiry,
 }
 
-/// How a run used a cluster that already ran. Its keys are recorded without their prefix, and its
-/// revisions are renumbered as if nobody else had written.
+/// Details of a run against an existing cluster (`--endpoints`). The run's keys are recorded
+/// without their prefix, and its revisions are renumbered as if no other client had written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct External {
     /// The prefix of all its keys.
@@ -326,7 +327,7 @@ pub struct External {
     pub unanswered: Vec<String>,
 }
 
-/// Everything seen from outside. A black-box verdict rests on this alone.
+/// Everything that can be observed from outside the members. Black-box checkers use only this.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     /// Member names, by member index.
@@ -339,7 +340,8 @@ pub struct History {
     /// operation's member is the callee's host, and its client is the caller's index in `apps`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub between_apps: Option<Box<History>>,
-    /// Once they are moved: the client of the first application in those calls. The others follow.
+    /// After [`History::append_served`], the client ID that stands for the first application in
+    /// those calls. The other applications have the following IDs.
     #[serde(skip)]
     pub first_caller: Option<ClientId>,
     /// Operations by number.
@@ -368,20 +370,21 @@ pub struct History {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub imports: Vec<OpId>,
     /// The restore that the cluster began with, if neither the operations nor a log show its
-    /// effect. Only the judge sets it, in the history of a single cluster.
+    /// effect. Only `detsim_judge` sets this, when it splits a history into one for each cluster.
     #[serde(skip)]
     pub origin: Option<Restored>,
     /// The shortest timeout of any request of the harness's own clients.
     #[serde(default)]
     pub shortest_timeout_ms: Option<u64>,
 
-    /// The worst that links and disks have been without a fault.
+    /// The slowest speeds that links and disks had without a fault.
     #[serde(default)]
     pub hardware: Hardware,
     /// In real time, the periods in which detsim's own clients were short of processor time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harness_busy: Vec<(Time, Time)>,
-    /// When a member's TCP gave up a connection of a client. Only simulated worlds record it.
+    /// The times at which a member's TCP timed out a client connection. Only simulated worlds
+    /// record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tcp_timeouts: Vec<(Time, MemberIndex)>,
     /// With `option forced-loss`: when a new cluster was first forced, and the commit index that
@@ -398,11 +401,11 @@ pub struct History {
     /// Effects of the faults still active at the end, by fault ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unended: Vec<(u32, Effect)>,
-    /// Quiet periods before the final one, in order.
+    /// The recovery periods before the final one, in order.
     #[serde(rename = "calm", default, skip_serializing_if = "Vec::is_empty")]
     pub quiet_periods: Vec<QuietPeriod>,
-    /// From when on recovery may take longer than `Settings::recovery_within_ms`, and how many
-    /// milliseconds in all. Both ascend.
+    /// Extensions of `Settings::recovery_within_ms`. Each has the time from which it applies, and
+    /// the new total in milliseconds. Both values ascend.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovery_extensions: Vec<(Time, u64)>,
     /// When the last fault ended, if there was one.
@@ -414,7 +417,7 @@ pub struct History {
     /// What the runner waited for, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,
-    /// When requests were due, in a run that is measured.
+    /// The schedule of the requests, in a run that measures performance.
     #[serde(default, skip_serializing_if = "Load::is_unmeasured")]
     pub load: Load,
     /// Set if the cluster was not started for the run. It may have had other clients, and faults
@@ -426,7 +429,7 @@ pub struct History {
 }
 
 impl History {
-    /// What the nemesis events amount to. It is computed once, so asking again costs nothing.
+    /// The facts that follow from the nemesis events. They are cached, so repeated calls are cheap.
     pub fn facts(&self) -> &Facts {
         self.nemesis_events.facts()
     }
@@ -441,8 +444,8 @@ impl History {
         self.initial().map_or(self.imported, |it| it.revision)
     }
 
-    /// How long recovery may take, by the deadline that is in force at a time. What delays a later
-    /// recovery excuses no earlier one.
+    /// How long recovery may take, as of this time. A later extension does not apply to an earlier
+    /// recovery.
     pub fn recovery_within(&self, at: Time) -> Duration {
         let extended = self.recovery_extensions.iter().rfind(|(since, _)| *since <= at);
         Duration::from_millis(extended.map_or(self.settings.recovery_within_ms, |it| it.1))
@@ -489,7 +492,7 @@ impl History {
     ///
     /// # Panics
     ///
-    /// If it has one already.
+    /// If the operation has an outcome already.
     pub fn complete(&mut self, op: OpId, outcome: Outcome, at: Time) -> &mut Operation {
         let invoked_so_far = self.next_op().0;
         let operation = &mut self.operations[op.0 as usize];
@@ -499,7 +502,7 @@ impl History {
         operation
     }
 
-    /// The waits of a kind that lie within a quiet period.
+    /// The waits of one kind that lie within a recovery period.
     pub fn waits_in(&self, period: &QuietPeriod, what: Awaited) -> impl Iterator<Item = &Wait> {
         let from = period.healed;
         let until = period.until;
@@ -511,7 +514,8 @@ impl History {
         self.exits.iter().filter(|exit| !exit.is_orderly_stop())
     }
 
-    /// The downtimes that the scenario has both begun and ended, unlike those of a crash loop.
+    /// The downtimes that the scenario has both begun and ended. Those in which a process exited by
+    /// itself are left out.
     pub fn imposed_restarts(&self) -> impl Iterator<Item = &Downtime> {
         self.facts().processes.downtimes.iter().filter(|down| {
             down.to != Time::NEVER
@@ -525,7 +529,8 @@ impl History {
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let processes = &self.facts().processes;
         let hosts = processes.uptimes.iter().filter(|up| up.from <= from.min(to)).map(|up| up.host);
-        // Unless one can have joined, hosts outside the first cluster have a quorum of their own.
+        // Hosts outside the `cluster` line form a separate cluster with its own quorum, unless a
+        // restore or an addition may have joined them to the first.
         let is_addition = |operation: &Operation| matches!(operation.call, Call::MemberAdd { .. });
         let is_inside = |host: &MemberIndex| {
             self.endpoints.as_ref().is_none_or(|founders| founders.contains(host))
@@ -554,14 +559,15 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Takes each figure of another link or disk that is worse.
+    /// Merges in another link or disk, keeping the worse value of each figure.
     pub fn add(&mut self, other: Hardware) {
         self.round_trip_ns = self.round_trip_ns.max(other.round_trip_ns);
         self.sync_ns = self.sync_ns.max(other.sync_ns);
         self.bandwidth = self.bandwidth.into_iter().chain(other.bandwidth).min();
     }
 
-    /// Says why it is too slow for an election timeout, if it is.
+    /// Checks that the hardware is fast enough for this election timeout. The error says why it is
+    /// not.
     pub fn fits(&self, election: Duration) -> Result<(), &'static str> {
         // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
         if Duration::from_nanos(self.round_trip_ns) >= election {

@@ -8,17 +8,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, Time};
 
-/// Something the harness did, or a member's process did by itself: a fault begins or ends, a member
-/// starts or exits. For the reader and for checkers that need to know when faults ended.
+/// Something that the harness did, or that a process did by itself: a fault begins or ends, or a
+/// member starts or exits. Reports show these events, and checkers learn from them when faults were
+/// active.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NemesisEvent {
-    /// When.
+    /// The time of the event.
     pub at: Time,
     /// The affected members; empty for the whole cluster.
     pub members: Vec<MemberIndex>,
     /// A description in the scenario language. For display only: no logic may depend on it.
     pub what: String,
-    /// Which processes and faults begin and end with it.
+    /// The processes and faults that begin or end with this event.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "marks")]
     pub fault_events: Vec<FaultEvent>,
 }
@@ -38,7 +39,7 @@ impl NemesisEvent {
     }
 }
 
-/// What a nemesis event changes.
+/// One change that a nemesis event makes to a process, a disk or a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultEvent {
@@ -67,8 +68,8 @@ pub enum FaultEvent {
     },
     /// A lasting fault begins.
     Begins(Fault),
-    /// A fault ends on some of its members or links, as in a partial heal. This is the fault with
-    /// the members and links on which it goes on.
+    /// A fault ends on some of its members or links, as in a partial heal. The value lists the
+    /// members and links on which the fault continues.
     Narrows(Fault),
     /// A fault ends.
     Ends {
@@ -179,7 +180,7 @@ impl FaultKind {
         matches!(self, FaultKind::Damage | FaultKind::BitRot)
     }
 
-    /// The group of faults that this kind is drawn with. A page has a colour for each group.
+    /// The kind's group in the HTML report, which has one colour for each group.
     pub const fn group(self) -> &'static str {
         match self {
             FaultKind::Partition

@@ -42,7 +42,7 @@ pub struct ServerProcess {
     pub member: MemberIndex,
     /// When it was started.
     pub started: Time,
-    /// Its release of etcd; `None` for our own server.
+    /// The server's release of etcd; `None` for detcd.
     pub release: Option<Release>,
     /// Its flags by name, without dashes, including those that variables or a file have set.
     pub flags: Vec<(String, String)>,
@@ -52,7 +52,7 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Its version for a reader: `etcd 3.6.18`, `detcd`, or `detcd as etcd 3.6`.
+    /// The server's version, for display: `etcd 3.6.18`, `detcd`, or `detcd as etcd 3.6`.
     pub fn version(&self) -> String {
         match (self.release, self.flag("compat-version")) {
             (Some(release), _) => format!("etcd {release}"),
@@ -61,7 +61,7 @@ impl ServerProcess {
         }
     }
 
-    /// The minor version of etcd 3 that it is or imitates, if the record tells.
+    /// The minor version of etcd 3 that the server is or imitates, if the record shows it.
     pub fn minor(&self) -> Option<u32> {
         let imitated = || Release::minor_of(self.flag("compat-version")?);
         self.release.map(|it| it.minor).or_else(imitated)
@@ -102,7 +102,7 @@ impl History {
     /// The earliest time at which automatic compaction may have run; `None` if it is never enabled.
     pub fn automatic_compaction_since(&self) -> Option<Time> {
         let own = self.processes.iter().find(|it| it.compacts_automatically());
-        // Anybody may compact an external cluster.
+        // Other clients may compact an external cluster at any time.
         self.external.as_ref().map(|_| Time::ZERO).or(own.map(|it| it.started))
     }
 }

@@ -1,8 +1,9 @@
 //! The calls that applications have made to programs which serve etcd's API, such as proxies.
 //!
-//! The runner collects them apart, and the judge checks them apart, or a forwarded write would
-//! count twice. In a finished record they are ordinary operations, after those of the cluster.
-//! A saved record has them apart too, so that its format stays that of 0.2.0.
+//! These calls are kept separate from the cluster's while they are collected and checked, because a
+//! forwarded write would otherwise count twice. In a finished record they are ordinary operations,
+//! which follow those of the cluster. A saved record separates them again, to keep the format of
+//! 0.2.0.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -37,9 +38,10 @@ impl History {
         self.watched.sort_by_key(|watched| watched.at);
     }
 
-    /// Moves all operations to `between_apps`, because a program has answered them and no member.
+    /// Moves all operations to `between_apps`. This is for runs in which an application has served
+    /// all requests instead of the members.
     pub fn set_all_apart(&mut self) {
-        // There, the first clients stand for the applications.
+        // In `between_apps`, the first client IDs stand for the applications.
         let first_own = self.apps.len() as u32;
         self.operations.iter_mut().for_each(|it| it.client.0 += first_own);
         self.append_served();
@@ -52,7 +54,7 @@ impl History {
         self.between_apps = Some(Box::new(History { operations, watched, ..History::default() }));
     }
 
-    /// The history as it was before [`History::append_served`]. `None` if that is the same.
+    /// The history as it was before [`History::append_served`]; `None` if that has moved nothing.
     pub fn with_served_apart(&self) -> Option<History> {
         let first_caller = self.first_caller?;
         let mut cluster = History { first_caller: None, ..self.clone() };

@@ -1,4 +1,5 @@
-//! The difficult situations into which faults put an application. A sweep lists those that it met.
+//! The difficult situations into which faults can put an application. A sweep reports which of them
+//! it has covered.
 
 use serde::{Deserialize, Serialize};
 

@@ -72,20 +72,20 @@ checkers! {
 }
 
 impl Checker {
-    /// The rules that it checks in a run.
+    /// The rules that the checker applies to a simulated or real run.
     pub fn rules(self) -> impl Iterator<Item = Rule> {
         // Only the runner can wait for a process to stop.
         Rule::of_checker(self.name())
             .filter(|rule| *rule != Rule::DoesNotStop && !rule.is_foreign())
     }
 
-    /// Whether it checks nothing without the members' internals.
+    /// Whether the checker needs the members' internal state for all its rules.
     pub fn is_white_box(self) -> bool {
         use Checker::{Flags, Log, Membership, Raft, Resources};
         matches!(self, Log | Raft | Membership | Resources | Flags)
     }
 
-    /// Whether one of its rules checks nothing without them.
+    /// Whether the checker needs the members' internal state for this rule.
     pub fn needs_internals_for(self, rule: Rule) -> bool {
         self.is_white_box() || matches!(rule, Rule::ModelDivergence | Rule::ReplicaDivergence)
     }

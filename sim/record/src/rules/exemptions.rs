@@ -3,8 +3,8 @@
 //! record, a scope and an end. Reports count how often each was used.
 //!
 //! Each exemption has a scenario in `scenarios/exemptions` that fails without it, and a test that
-//! finds a defect just outside it. The judge's `health` decides when a fault's exemption is in
-//! force, and its `bounds` how long a member may take otherwise.
+//! finds a bug just outside its scope. In `detsim_judge`, the module `health` decides when a
+//! fault's exemption applies.
 
 use super::Rule;
 
@@ -19,7 +19,7 @@ pub struct Waiver {
     pub since: Time,
 }
 
-/// What an exemption is for, in the words that `detsim list exemptions` prints.
+/// The definition of an exemption, as `detsim list exemptions` prints it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Definition {
     /// Its name in reports and in `option without-exemption=`.
@@ -63,14 +63,14 @@ exemptions! {
         "a member has not served yet, or its new cluster is electing a leader",
         "the member need not answer and does not count toward a quorum",
         "when the member is ready to serve and has a leader";
-    /// A queue that grows makes any deadline pass, including raft's.
+    /// Under overload, queues grow until any deadline is missed, including Raft's.
     Overload "overload",
     "clients have at least 100 requests, or 1 MiB of them, in flight",
     "requests may time out or be refused, and events and expiries may be late",
     "ten election timeouts after the load has fallen, or when the member answers a new \
      request";
 
-    /// As `Overload`.
+    /// Hardware that is too slow lets queues grow, as overload does.
     SlowHardware "slow-hardware",
     "even without faults, links or disks are too slow for the data or for the election timeout",
     "requests may time out or be refused, and events and expiries may be late",
@@ -88,13 +88,15 @@ exemptions! {
     "further calls to that member may be refused",
     "when the member has fewer calls open";
 
-    /// A member answers when it applies an entry, and so never for those within a snapshot.
+    /// A member answers a proposal when it applies its entry. It never applies the entries that a
+    /// snapshot covers.
     OvertakenProposal "overtaken-proposal",
     "a member installs a snapshot while one of its proposals is in flight",
     "that proposal may time out",
     "one request timeout after it was proposed";
 
-    /// In each round, etcd serves a limited number of the watchers that are behind, at random.
+    /// In each round, etcd lets only a limited number of lagging watchers catch up, chosen at
+    /// random.
     WatcherLimit "watcher-limit",
     "a member has more watches open than etcd lets catch up at once",
     "the events of those watches may be late",
@@ -112,7 +114,7 @@ exemptions! {
         "the member need not answer and does not count toward a quorum; if it is the leader, its \
          followers need not answer either",
         "when the member is ready to serve";
-    /// As `MemberDown`.
+    /// To its peers, a paused member is the same as one that is down.
     Paused "paused",
         "a process is paused",
         "the member's responses and timers may be late, and it does not count toward a quorum; if \
@@ -162,7 +164,7 @@ exemptions! {
         "a member has no leader, or follows a deposed leader",
         "the leaderless member need not answer and does not count toward a quorum",
         "when it follows a leader";
-    /// As `MemberDown`.
+    /// Raft is available only while a majority runs (Raft paper, section 2).
     NoQuorum "no-quorum",
         "a leader is not followed by a majority of healthy voters",
         "the leader and its followers need not answer requests",
@@ -218,13 +220,15 @@ exemptions! {
         "a leader answered a keep-alive after its successor had been elected",
         "the lease may expire early, by the time between that election and the keep-alive",
         "when the successor renews the lease";
-    /// A leader revokes expired leases in nobody's name until it has applied `auth enable`.
+    /// Until a leader has applied `auth enable`, it proposes to revoke expired leases without a
+    /// user.
     ExpiryInFlight "expiry-in-flight",
         "the expiry of a lease was in flight when authentication was enabled",
         "the leader's first attempt to revoke the expired lease may be denied",
         "one request timeout after the leader applied `auth enable`, or when a later client \
          request is in the Raft log";
-    /// As in etcd, a process makes IDs of the wall clock's time at its start and of a counter.
+    /// As in etcd, a process derives IDs from a counter and from the wall clock's time at its
+    /// start.
     RepeatedWallTime "repeated-wall-time",
         "a member's clock was wrong before its process started",
         "the member may generate lease IDs that are already in use",
@@ -234,7 +238,8 @@ exemptions! {
         "a change of users or roles has an unknown outcome",
         "requests whose permission depends on the change may be either served or denied",
         "when an acknowledged change of users or roles overrides the uncertain one";
-    /// bbolt has no checksum over values. A client that reads the value still makes a finding.
+    /// bbolt has no checksum over values. If a client reads the damaged value, that is still a
+    /// finding.
     BitRot "bit-rot",
         "a bit of a value was flipped in a member's database",
         "the corrupted member may differ from the others in its hashes and in one bit of one value",
@@ -276,7 +281,7 @@ impl Exemption {
         self.definition().name
     }
 
-    /// A use of it for a cause that happened at this time.
+    /// Applies the exemption for a cause that happened at this time.
     pub const fn since(self, since: Time) -> Waiver {
         Waiver { exemption: self, since }
     }

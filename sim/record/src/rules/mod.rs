@@ -27,13 +27,13 @@ pub enum Severity {
     Liveness,
     /// A member crashed unexpectedly.
     Crash,
-    /// An expectation of the scenario was not met: either the scenario or a member is wrong.
+    /// An expectation of the scenario failed: either the scenario or a member is wrong.
     Unmet,
     /// The harness is wrong, or a run was not deterministic.
     Harness,
 }
 
-/// All that is known of a rule.
+/// A rule's entry in the table.
 #[derive(Debug)]
 pub struct Entry {
     rule: Rule,
@@ -43,9 +43,9 @@ pub struct Entry {
     pub name: &'static str,
     /// The severity of its findings.
     pub severity: Severity,
-    /// What it finds, in whole sentences.
+    /// A description of a violation, in whole sentences.
     pub summary: &'static str,
-    /// Who says that it must hold.
+    /// The document or the paper that requires the rule.
     pub source: Authority,
     exemptions: &'static [&'static [Exemption]],
     /// What a violation means to the user, with these placeholders:
@@ -140,13 +140,14 @@ impl Rule {
         self.entry().exemptions.iter().copied().flatten().copied()
     }
 
-    /// Whether it is checked only in the histories of other tools.
+    /// Whether the rule is checked only in the histories of other tools.
     pub fn is_foreign(self) -> bool {
         self == Rule::NoOrder || (Rule::LostElement..=Rule::G2ItemRealtime).contains(&self)
     }
 
-    /// Its place in the order of precedence; the lowest comes first. All unmet expectations share
-    /// one place, so that the earliest is primary. So do crashes, and failures of the harness.
+    /// The rule's rank for choosing a primary finding; the lowest comes first. All failed
+    /// expectations share one rank, so that the earliest is primary. The same holds for crashes,
+    /// and for failures of the harness.
     pub fn precedence(self) -> usize {
         let first_alike = match (self.entry().checkers, self.entry().severity) {
             ([checker @ ("expect" | "process" | "harness")], severity) => {

@@ -1,7 +1,7 @@
 //! The names that checkers and rules had in earlier versions. Scenarios and files of
 //! muted failures may still use them.
 
-/// Names of today, and the former names that each of them replaces.
+/// Each current name, and the former names that it replaces, separated by spaces.
 const RENAMED: &[(&str, &str)] = &[
     ("linearizability", "anomalies set-full informers locks elections"),
     (

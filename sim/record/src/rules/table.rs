@@ -1,6 +1,7 @@
 //! Every rule, in order of precedence. Among a run's findings of the worst severity, the one whose
-//! rule comes first is primary. So causes come before symptoms: a cause shows in every run that a
-//! bug spoils, while the symptoms depend on what the clients happened to ask next.
+//! rule comes first is the primary finding. Causes are listed before symptoms, because a bug's
+//! cause shows in every run that it affects, while its symptoms depend on what the clients happened
+//! to ask next.
 //!
 //! An entry says what the rule finds. Then come its checker and name, its severity, its source, and
 //! the exemptions that may waive it. `=>` gives the [sentence](super::Entry::sentence) for the
@@ -12,13 +13,13 @@ use super::Exemption::{self, *};
 use super::{Authority, Entry};
 use crate::Severity;
 
-/// What keeps a member from having a working leader.
+/// The exemptions for a member that has no working leader.
 const UNAVAILABLE: [Exemption; 6] =
     [Starting, MemberDown, SlowDisk, ConnectionLoss, NoLeader, NoQuorum];
-/// What makes a member's timers or responses late.
+/// The exemptions for a member whose timers or responses are late.
 const DELAYED: [Exemption; 5] = [Paused, SlowProcessor, ClockDrift, Partition, DegradedLink];
 
-/// What else keeps a member from being healthy.
+/// The remaining exemptions for a member that is not healthy.
 const DISTURBED: [Exemption; 7] = [
     Overload,
     SlowHardware,
@@ -34,7 +35,7 @@ macro_rules! rules {
          $rule:ident $($checker:literal)|+ / $name:literal, $severity:ident,
          $source:ident $(($part:literal))? $(, unless $($exemptions:expr),+)?;)+
        => $sentence:literal)*) => {
-        /// Something that must hold in a run. Each is described by what violates it.
+        /// A guarantee that must hold in a run. The comment of each variant describes a violation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Rule { $($($(#[doc = $summary])+ $rule,)+)* }
 
@@ -98,7 +99,7 @@ rules! {
     StaleCache "restores" / "stale-cache", Safety, Cluster("7.5");
     => "A cache kept data of the old cluster that the restored one does not hold"
 
-    // What raft promises about disks
+    // Durability in Raft
 
     /// A member starts from a database whose structure is damaged.
     DatabaseDamaged "raft" / "database-damaged", Safety, Cluster("6.5");

@@ -1,5 +1,5 @@
-//! The reasons for which the judge may be unable to tell whether an answer is right. Each makes a
-//! run undecided, unless the user accepts it by name.
+//! The reasons for which the checkers may be unable to tell whether a response is right. Each makes
+//! a run undecided, unless the user accepts it by name.
 
 macro_rules! causes {
     ($($(#[doc = $meaning:literal])+ $cause:ident $name:literal;)*) => {

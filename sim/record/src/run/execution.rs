@@ -19,22 +19,24 @@ pub struct Policy {
     pub allowed: Vec<String>,
     /// The texts of `expect checked` statements.
     pub expected_checks: Vec<String>,
-    /// The known defects and the causes of unknown answers in `option accept=`.
+    /// The known bugs and the reasons for an undecided verdict in `option accept=`.
     pub accepted: Vec<String>,
-    /// The known defects in `option reproduce=`.
+    /// The known bugs in `option reproduce=`.
     pub reproduced: Vec<String>,
     /// The rules of the checker `app` in `option warn=`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warned: Vec<String>,
-    /// The former checkers in `check` statements whose workload the script does not have.
+    /// The former names of checkers in `check` statements, such as `locks`, whose workload the
+    /// script does not run. Such a name has nothing to check.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_workload: Vec<String>,
 }
 
 impl Policy {
-    /// In `checkers`, selects every checker. In `reproduced`, selects every known defect.
+    /// In `checkers`, this word selects every checker. In `reproduced`, it selects every known bug.
     pub const ALL: &str = "all";
-    /// In `accepted`, the defects that no patch of the server's minor version fixes.
+    /// In `accepted`, this word stands for the bugs that no patch of the server's minor version
+    /// fixes.
     pub const UNFIXED: &str = "unfixed";
 
     /// Whether the script asks for the checker with this name.
@@ -42,13 +44,13 @@ impl Policy {
         self.checkers.iter().any(|name| current_name(name) == checker || name == Policy::ALL)
     }
 
-    /// Whether the work of a checker counts for this name in a `check` statement.
+    /// Whether what `checker` has checked satisfies `name` in a `check` statement.
     pub fn counts_for(&self, checker: &str, name: &str) -> bool {
         (name == Policy::ALL || current_name(name) == checker)
             && self.without_workload.iter().all(|former| former != name)
     }
 
-    /// Whether the known defect with this name is neither avoided nor accepted.
+    /// Whether the known bug with this name is neither avoided nor accepted.
     pub fn reproduces(&self, defect: &str) -> bool {
         self.reproduced.iter().any(|name| name == defect || name == Policy::ALL)
     }
@@ -67,7 +69,7 @@ pub struct Execution {
     pub statements: Vec<Time>,
     /// Whether the scenario ran to its end.
     pub ending: Ending,
-    /// What did not happen as a statement required, in order.
+    /// The failed statements and expectations, in order.
     pub deviations: Vec<Deviation>,
     /// At least one expectation was evaluated, since the first workload if there is one.
     pub has_expectations: bool,
@@ -87,14 +89,15 @@ pub struct Execution {
 /// A limit on latency, outages, errors or throughput, and what was measured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PerformanceResult {
-    /// As the script has it: `p99 put < 20ms`.
+    /// The expectation as the script has it: `p99 put < 20ms`.
     #[serde(rename = "budget")]
     pub expectation: String,
     /// Whether it held.
     pub holds: bool,
     /// What was measured, as a clause.
     pub measured: String,
-    /// The measure as a number in a unit of its own, which is larger the worse it is.
+    /// The measurement as a number that is larger for a worse result. The unit depends on the
+    /// expectation.
     #[serde(default)]
     pub badness: i64,
 }
@@ -103,12 +106,12 @@ pub struct PerformanceResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {
-    /// It ran to its end, or to the time at which the user asked it to end.
+    /// The scenario ran to its end, or to the time at which the user asked it to end.
     #[default]
     Completed,
     /// The world lacks a capability that the scenario needs, so no process was started.
     NotBegun(String),
-    /// A part of it did not run, for this reason.
+    /// A part of the scenario did not run, for this reason.
     CutShort(String),
     /// The harness failed with this error.
     HarnessError(String),
@@ -128,11 +131,12 @@ pub struct Deviation {
     /// The hosts of the applications that did not do what was expected of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<MemberIndex>,
-    /// What tells it from other deviations of its kind. It becomes [`Finding::detail`].
+    /// A detail that distinguishes the deviation from others of its kind. It becomes
+    /// [`Finding::detail`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// The response that a request got instead of the expected one, as the conditions that it meets
-    /// in the scenario language: `value=v count=1`. It has a revision only if one was expected.
+    /// The unexpected response, written as assertions of the scenario language: `value=v count=1`.
+    /// It includes the revision only if the scenario expected one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<String>,
     /// The statement that has failed, as the scenario has it. If earlier lines have the same text,
@@ -158,7 +162,7 @@ pub enum Observed {
     ServedFromDamagedLog(MemberIndex),
     /// A restore was killed, and the next one failed for a reason other than leftover files.
     RestoreFailedAgain(MemberIndex),
-    /// Applications did not take something up again after the faults.
+    /// Applications did not resume this activity after the faults.
     NotResumed(crate::Activity),
     /// Kubernetes does not have the expected objects.
     OtherObjects,
@@ -166,7 +170,7 @@ pub enum Observed {
     RetryStorm,
     /// A test on turmoil or madsim panicked or returned an error.
     ApplicationFailed,
-    /// Such a test had not returned when the script ended.
+    /// A test on turmoil or madsim had not returned when the script ended.
     ApplicationUnfinished,
 }
 
@@ -186,7 +190,7 @@ impl Deviation {
         }
     }
 
-    /// The finding that it amounts to.
+    /// Converts the deviation to a finding of the matching rule.
     pub fn finding(&self) -> Finding {
         let Deviation { at, event, what, operations, .. } = self;
         let (rule, members) = match event {

@@ -1,4 +1,4 @@
-//! A label marks a finding as matching a known etcd defect.
+//! A label marks a finding as matching a known bug of etcd.
 
 use std::fmt;
 
@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::Finding;
 
-/// A known defect that explains a finding. The finding fails the run unless the user accepted the
-/// defect.
+/// A known bug of etcd that explains a finding. The finding fails the run unless the user has
+/// accepted that bug.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Label {
-    /// The defect's name, as in `option accept=`: `13766`.
+    /// The bug's name, as in `option accept=`: `13766`.
     pub defect: String,
-    /// What goes wrong, with etcd's issue.
+    /// A description of the bug, with its issue number.
     pub what: String,
     /// The release that fixes it, if any: `3.5.3`.
     pub fixed_in: Option<String>,
-    /// Whether the user accepted the defect.
+    /// Whether the user has accepted the bug.
     pub is_accepted: bool,
     /// The finding that it explains.
     pub finding: Finding,

@@ -14,8 +14,8 @@ use super::{
     Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
-/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
-/// report, which has its name, and says there what it has checked.
+/// A user's own checker. It gets a run's history, and the members' internals if the world records
+/// them. It adds its findings to the report, and lists there what it has checked.
 pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -28,14 +28,15 @@ pub enum Verdict {
     /// Everything that was expected was seen, and nothing else was found.
     #[default]
     Passed,
-    /// The whole script ran, and every violation has the label of a known defect that the user
+    /// The whole script ran, and every violation matches a known bug of etcd that the user has
     /// accepted.
     Accepted,
-    /// Nothing was found, but a part of the script did not run, or some answers are unknown.
+    /// Nothing was found, but a part of the script did not run, or some responses could not be
+    /// checked.
     Undecided,
     /// The harness is wrong, or a run was not deterministic.
     Harness,
-    /// An expectation of the scenario was not met: either the scenario or a member is wrong.
+    /// An expectation of the scenario failed: either the scenario or a member is wrong.
     Unmet,
     /// The cluster did not recover though it could have.
     Liveness,
@@ -95,7 +96,8 @@ impl From<Severity> for Verdict {
 /// The complete record of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
-    /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
+    /// The build of detsim that ran it, if known. This field is first, so that a file of a newer
+    /// format fails with that reason and not at some later field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_by: Option<Build>,
     /// The scenario's name: `partition/leader-isolated`.
@@ -118,17 +120,19 @@ pub struct RunRecord {
     pub findings: Vec<Finding>,
     /// Findings that the scenario expects.
     pub expected: Vec<Finding>,
-    /// The known defects that explain findings; one finding may have several labels. An accepted
-    /// finding is only here. Any other is also in `findings`, and fails the run.
+    /// The known bugs of etcd that explain findings; one finding may have several labels. A finding
+    /// of an accepted bug is listed only here. Any other is also in `findings`, and fails the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<Label>,
-    /// Which requests were avoided or what was worked around, and for which defect, in sentences.
+    /// Sentences that say which requests the run avoided, and because of which known bug.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<String>,
-    /// The script ran, but no expectation was evaluated and no checker had anything to check.
+    /// Whether the run tested nothing: no expectation was evaluated, and no checker had anything to
+    /// check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_vacuous: bool,
-    /// It is the result of shrinking, so its faults and maintenance requests are likely causes.
+    /// Whether the run is the result of shrinking, so that its faults and maintenance requests are
+    /// likely causes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shrunk: bool,
     /// Why the run was skipped or is undecided; empty otherwise.
@@ -136,10 +140,10 @@ pub struct RunRecord {
     /// Parts of a passing scenario that had no effect, such as a `nemesis kill` that never fired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
-    /// The rules that were violated, but are only warned of. Each has a remark.
+    /// The violated rules that only give a warning. Each also has an item in `remarks`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// What its applications have met.
+    /// The difficult situations that the run's applications were in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub situations: Vec<crate::Situation>,
     /// The names of the applications that no fault has reached.
@@ -153,7 +157,7 @@ pub struct RunRecord {
     pub cpu_ns: u64,
     /// How many client operations were invoked.
     pub operations: u64,
-    /// What was checked, counted.
+    /// What the checkers have checked, with counts.
     pub checked: Vec<String>,
     /// What was not checked, and why.
     pub not_checked: Vec<String>,

@@ -1,5 +1,5 @@
-//! Keeps one copy of large byte strings that a run holds many times, such as the log entries of
-//! several members, or a value that many clients have read. Nobody can tell: they are immutable.
+//! Saves memory by keeping one copy of large byte strings that a run holds many times, such as the
+//! log entries of several members. The strings are immutable, so sharing them changes no behaviour.
 
 use std::collections::BTreeSet;
 

@@ -38,7 +38,8 @@ use self::sidecars::{Database, Sidecars};
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WorldError {
-    /// The world does not support the action. A run that has begun is cut short, any other skipped.
+    /// The world does not support the action. The run is skipped, or ends early if it has already
+    /// begun.
     #[error("the {world} world cannot {what}")]
     Unsupported {
         /// The world's name.
@@ -54,17 +55,18 @@ pub enum WorldError {
 /// An application's program, with the variables of its command replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Program {
-    /// Its file, as the command names it.
+    /// The executable's path, as the command names it.
     pub name: String,
     /// Its arguments.
     pub arguments: Vec<String>,
     /// The variables that the command sets.
     pub environment: Vec<(String, String)>,
-    /// The files of this machine that it reads.
+    /// The files on the real machine that the program reads.
     pub files: Vec<String>,
-    /// Further files that it reads, each with its path from the root. Only a simulation has them.
+    /// Generated files that the program reads, each as its absolute path and its text. Only a
+    /// simulated world provides them.
     pub texts: Vec<(String, String)>,
-    /// Each placeholder with its value, for those files.
+    /// The placeholders to replace in the program's files, each with its value.
     pub placeholders: Vec<(String, String)>,
     /// The member on whose host it runs, if it is a sidecar.
     pub on: Option<MemberIndex>,
@@ -73,7 +75,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// The same, for a world that keeps its certificates in this directory.
+    /// Returns the program with `${certificates}` replaced by this directory.
     #[must_use]
     pub fn with_certificates(&self, directory: &str) -> Program {
         let mut program = self.clone();
@@ -91,11 +93,12 @@ pub struct Launch {
     pub flags: Vec<(String, String)>,
     /// Wipe the disk before starting.
     pub wipe: bool,
-    /// The server's settings as flags, if variables, a file or etcd's defaults take part in them.
+    /// The settings that the server ends up with, as flags. `None` if they equal `flags`, because
+    /// no variable, configuration file or default of etcd contributes.
     pub effective: Option<Flags>,
-    /// Flags get the names that the server's release has for them: `option translate-flags`.
+    /// Whether flags are renamed to match the server's release: `option translate-flags`.
     pub is_translated: bool,
-    /// What runs in place of a server, on an application's host. It has no flags.
+    /// The application that runs instead of a server. `flags` is then empty.
     pub program: Option<Box<Program>>,
 }
 
@@ -119,7 +122,7 @@ impl Launch {
 /// The `snapshot status` of a saved snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupStatus {
-    /// The hash of all rows.
+    /// The hash of all rows of the bbolt database.
     pub hash: u32,
     /// The last revision that has a row.
     pub revision: i64,
@@ -168,39 +171,40 @@ pub struct Exit {
     pub reason: String,
 }
 
-/// Names a call of an application, until the runner has given it an [`OpId`].
+/// Identifies an application's call, until the runner has given it an [`OpId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 
-/// What an application has done. It takes place when [`World::advance`] returns it, so a request
-/// must not have reached its member by then.
+/// Something that an application has done. The runner records it at the time at which
+/// [`World::advance`] returns it, so a request must not have reached its member before then.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AppEvent {
-    /// It has sent a request to a member, or to the application on that host.
+    /// The application has sent a request to the member or the application on this host.
     Invoked(CallId, MemberIndex, Call),
-    /// A call is over.
+    /// A call has ended with this outcome.
     Completed(CallId, Outcome),
-    /// A call is a watch, and has received a message.
+    /// A watch has received a message.
     Watched(CallId, detsim_record::WatchMessage),
-    /// Some of its calls go unrecorded, for this reason: `it uses TLS`.
+    /// Some of the application's calls cannot be recorded, for this reason: `it uses TLS`.
     Unread(String),
-    /// It has connected to the application on this host.
+    /// The application has connected to another application, on this host.
     Dialed(MemberIndex),
     /// A connection to the application on this host cannot be decoded.
     UnreadCallee(MemberIndex),
-    /// The sandbox has refused it something that Linux would have given: `open a raw socket`.
+    /// The sandbox has refused an operation that Linux would have allowed: `open a raw socket`.
     Refused(String),
-    /// A process that was refused something has ended, with these words.
+    /// A process has ended after such a refusal. This line of its output best says why.
     LastWords(String),
-    /// It has written a claim, at this time at the earliest.
+    /// The application has printed a claim, no earlier than this time.
     Claimed(Time, Claim),
-    /// It does what ends the run as an error: `floods its output`.
+    /// The application does something that ends the run with an error: `floods its output`.
     Misbehaved(String),
-    /// It runs this command line, such as `systemctl stop etcd`, and waits for `Sidecars::answer`.
+    /// The application runs a command such as `systemctl stop etcd`, and waits for
+    /// `Sidecars::answer`.
     Commanded(CallId, String),
-    /// A sidecar has ended, after it has executed these.
+    /// A sidecar has ended. These are the programs that it executed.
     Executed(Vec<detsim_record::ScriptCommand>),
-    /// A database has appeared at this path of its disk.
+    /// A database file has appeared at this path on the application's disk.
     Stored(String, Box<Database>),
 }
 
@@ -216,7 +220,7 @@ pub enum WorldEvent {
     },
     /// A message arrived on an open watch.
     Watched {
-        /// The operation that opened it.
+        /// The operation that opened the watch.
         op: OpId,
         /// The message.
         message: detsim_record::WatchMessage,
@@ -225,7 +229,7 @@ pub enum WorldEvent {
     App {
         /// Its host; `None` for a program that the world has not started.
         host: Option<MemberIndex>,
-        /// What it has done.
+        /// What the application has done.
         event: AppEvent,
     },
     /// A member's process exited.
@@ -252,12 +256,12 @@ pub enum WorldEvent {
         /// The tool's exit status, if it failed.
         result: Result<(), Exit>,
     },
-    /// An application asks for what an `at` line could do now.
+    /// An application's test asks the runner to perform this action now.
     Asked(Box<Action>),
     /// An application has failed with this message, which ends the script.
     AppFailed(String),
-    /// The world cannot go on, as when a guest makes a system call that it lacks. The run ends at
-    /// once, and the world is not advanced again.
+    /// The world cannot continue, for example because a sandboxed program has made an unsupported
+    /// system call. The run ends at once, and the world is not advanced again.
     Failed(WorldError),
     /// The user has ended the run, which is checked as far as it has come.
     Interrupted,
@@ -269,9 +273,9 @@ pub enum WorldEvent {
 /// reads the same facts directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its process runs.
+    /// Whether the member's process is running.
     pub running: bool,
-    /// It serves clients, and was not asked to stop.
+    /// Whether the member serves clients, and was not asked to stop.
     pub ready: bool,
     /// The index of the member that it considers the leader, if any.
     pub leader: Option<MemberIndex>,
@@ -283,7 +287,7 @@ pub struct MemberStatus {
     pub revision: i64,
     /// `applied` and `revision` may have moved since the world last saw them.
     pub is_stale: bool,
-    /// It is a real server whose log shows an unfinished transfer of a snapshot to a peer.
+    /// Whether a real server's log shows an unfinished transfer of a snapshot to a peer.
     pub is_sending_snapshot: bool,
     /// How its last process ended, if it did.
     pub exit: Option<Exit>,
@@ -308,14 +312,14 @@ pub fn with_urls(call: &Call, rewrite: impl Fn(&str) -> String) -> Cow<'_, Call>
     call
 }
 
-/// The log index that an imported snapshot is taken to have: no cluster of the run wrote it.
+/// The log index that is assumed for an imported snapshot, which no cluster of the run has written.
 pub const IMPORTED_INDEX: u64 = 1;
 
 /// The environment in which a scenario runs.
 pub trait World: Hosts + Faults + Clients {
     /// Its name in records and messages.
     fn name(&self) -> &'static str;
-    /// What it can do.
+    /// The world's capabilities.
     fn capabilities(&self) -> &Capabilities;
     /// Time since the run began; virtual in simulated worlds.
     fn now(&self) -> Time;
@@ -329,12 +333,13 @@ pub trait World: Hosts + Faults + Clients {
     fn simulation(&self) -> Option<&dyn Simulation> {
         None
     }
-    /// The same, to change it.
+    /// Like [`World::simulation`], with mutable access.
     fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
         None
     }
 
-    /// Learns what the runner has just done or seen, for a user who watches the run.
+    /// Tells the world what the runner has just done or seen, so that it can show that to a user
+    /// who watches the run.
     fn announce(&mut self, _event: &NemesisEvent) {}
 
     /// Completes the history with what only the world knows, once the run has ended.
@@ -363,7 +368,7 @@ pub trait Hosts {
     fn releases(&self) -> Vec<Option<Release>> {
         Vec::new()
     }
-    /// The known defects of those releases.
+    /// The known bugs of etcd in those releases.
     fn known_defects(&self) -> Vec<&'static Defect> {
         defects::of_releases(&self.releases().into_iter().flatten().collect::<Vec<_>>())
     }
@@ -372,7 +377,7 @@ pub trait Hosts {
     ///
     /// # Errors
     ///
-    /// If it lacks one, so that `start` would fail.
+    /// If a flag or the program is missing, so that `start` would fail.
     fn check_flags(&self, _launch: &Launch) -> Result<(), WorldError> {
         Ok(())
     }
@@ -390,34 +395,35 @@ pub trait Hosts {
     fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         Err(WorldError::Harness(format!("this world has no host for the application {}", name.0)))
     }
-    /// Its part for applications on members' hosts, if it has [`Capability::Sidecars`].
+    /// The world's support for applications on members' hosts, if it has [`Capability::Sidecars`].
     fn sidecars(&mut self) -> Option<&mut dyn Sidecars> {
         None
     }
-    /// Starts a member's process. One that refuses its flags starts, and exits.
+    /// Starts a member's process. If the server rejects a flag's value, this still succeeds, and
+    /// the process exits.
     ///
     /// # Errors
     ///
-    /// If the host runs a process already, or the world has no server that takes these flags.
+    /// If the host runs a process already, or no server of the world has these flags.
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError>;
     /// A member's status.
     fn status(&mut self, member: MemberIndex) -> MemberStatus;
     /// Whether a line with this text is in the member's log since its last start: in the message
     /// or in a field.
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool;
-    /// The goroutines that a member's last process has printed in its crash. A sandboxed process
-    /// that still runs is made to print them, and the world must not advance afterwards.
+    /// The goroutine stacks that a member's last process printed when it crashed. A sandboxed
+    /// process that still runs is made to print them, and the world must not advance afterwards.
     fn stacks(&mut self, _member: MemberIndex) -> Vec<detsim_record::Stack> {
         Vec::new()
     }
     /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
     fn free_members(&mut self);
-    /// Takes what the members left: their logs and, of real servers, versions and files. The world
-    /// must not advance afterwards.
+    /// Collects the members' logs and, for real servers, their versions and files. The world must
+    /// not advance afterwards.
     fn evidence(&mut self) -> Evidence;
 }
 
-/// What breaks processes, links, disks and clocks.
+/// Injects faults into processes, links, disks and clocks.
 pub trait Faults {
     /// Injects a fault, or ends one.
     ///
@@ -429,7 +435,7 @@ pub trait Faults {
     ///
     /// # Errors
     ///
-    /// If none has the function that the stall names.
+    /// If no server has the function that the stall names.
     fn check_stall(&self, _stall: &Stall) -> Result<(), WorldError> {
         Ok(())
     }
@@ -448,18 +454,19 @@ pub trait Clients {
     fn close(&mut self, op: OpId);
     /// Makes clients authenticate with this token.
     fn log_in(&mut self, token: &str, scope: LoginScope);
-    /// Keeps what the member answers to an operation that was just invoked with this call.
+    /// Asks the world to keep the raw response to an operation that was just invoked with this
+    /// call.
     fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail);
-    /// What was kept of the answer to an operation so far.
+    /// The part of an operation's raw response that has arrived and was kept.
     fn response(&self, op: OpId) -> RawResponse;
 }
 
 /// How much of a response is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Only its status code.
+    /// Only the status code is kept.
     Code,
-    /// Its content too.
+    /// The status code and the content are kept.
     Content,
 }
 
@@ -482,11 +489,11 @@ pub enum FieldValue {
     Number(i128),
     /// A string, or bytes.
     Text(String),
-    /// A Boolean or an enumeration: its value, and all that it can have.
+    /// A Boolean or an enumeration: its value, and the list of its possible values.
     OneOf(String, Vec<String>),
 }
 
-/// Who presents a token.
+/// Which requests carry an authentication token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginScope {
     /// All clients, from now on.
@@ -523,7 +530,7 @@ pub struct DiskState {
     pub changes: u64,
     /// The errors that were injected and have not occurred yet.
     pub pending_errors: Vec<DiskFault>,
-    /// When it completes all queued operations.
+    /// The time at which the disk will have completed all queued operations.
     pub busy_until: Time,
 }
 
@@ -545,11 +552,11 @@ pub struct GuestProcess {
     pub id: u32,
     /// The program's file.
     pub program: PathBuf,
-    /// What was added to the addresses in that file.
+    /// The offset between the addresses in that file and the addresses in memory.
     pub load_bias: u64,
 }
 
-/// What only a deterministic world offers.
+/// The operations that only a deterministic world offers.
 pub trait Simulation {
     /// The hash of all member inputs and outputs, messages and disk operations so far, with their
     /// contents.
@@ -560,7 +567,7 @@ pub trait Simulation {
     fn guest_cpu_time(&self) -> Duration {
         Duration::ZERO
     }
-    /// How much the hardware of each host was used so far, and last that of the clients' host.
+    /// The use of each host's hardware so far, by member index. The last item is the clients' host.
     fn usage(&self) -> Vec<HostUsage>;
     /// Starts recording the hashed events as human-readable lines.
     fn keep_trace(&mut self);

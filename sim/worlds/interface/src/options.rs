@@ -21,11 +21,11 @@ pub const KV: &str = "kv";
 /// The name of the workload that scrapes metrics over HTTP.
 pub const MONITOR: &str = "monitor";
 
-/// What links carry.
+/// The form in which the simulated network carries traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
-    /// Raft messages and clients' calls as they are, without encoding. The rest of the peer
-    /// protocol is bytes in any case.
+    /// Raft messages and clients' calls are passed as values, without encoding. The rest of the
+    /// peer protocol is always encoded.
     Messages,
     /// The encoded bytes that members and clients write, split at random points.
     Bytes,
@@ -43,7 +43,7 @@ const WARNINGS: &[&str] = &[
     "not-calling",
 ];
 
-/// The rules of `app` that find what may be intended.
+/// The rules of the checker `app` that `option warn=` can turn into warnings.
 pub const WARNABLE: &[&str] = WARNINGS.split_at(1).1;
 
 /// The options that scripts can set.
@@ -290,11 +290,11 @@ pub const OPTIONS: &[Parameter] = &[
     ),
 ];
 
-/// Sizes of log segments that a seed draws from.
+/// The WAL segment sizes from which a seed chooses.
 const SEGMENTS: [&str; 4] = ["64KB", "256KB", "1MB", "4MB"];
 
-/// What computing costs unless a script says otherwise. `tests/benches/accuracy` says how this was
-/// fitted.
+/// The default CPU costs, in nanoseconds. `tests/benches/accuracy` says how they were fitted to
+/// real runs.
 const CALIBRATION: [(&str, u64); 3] =
     [("cpu-per-1000-calls", 14_000), ("cpu-per-system-call", 3_000), ("cpu-per-kilobyte", 1_800)];
 
@@ -308,7 +308,7 @@ pub struct CpuCosts {
 }
 
 impl CpuCosts {
-    /// The `option` statement for a processor that has so many percent of the default speed.
+    /// The `option` statement for a CPU whose speed is this percentage of the default.
     pub fn statement(percent: NonZeroU32) -> String {
         let costs = CALIBRATION
             .map(|(name, ns)| format!("{name}={}ns", (ns * 100).div_ceil(percent.get().into())));
@@ -410,7 +410,7 @@ impl Options {
             given.0.push(("client-window".to_owned(), Value::Size(16 << 20)));
         }
         if given.has("production") {
-            // Last, so that they are only defaults.
+            // These come last, so that the script's own options override them.
             given.0.extend(Options::production().0);
         }
         let mut settings = given.with_defaults(OPTIONS);
@@ -435,7 +435,7 @@ impl Options {
         Options { settings }
     }
 
-    /// Whether the run's latencies and rates are meant to be right.
+    /// Whether the run measures performance, so that its latencies and rates must be realistic.
     pub fn is_measured(&self) -> bool {
         self.settings.has("measure")
     }
@@ -470,7 +470,7 @@ impl Options {
         self.is_measured() && !self.settings.has("no-failover")
     }
 
-    /// What computing costs in the sandbox, if it takes time.
+    /// The CPU costs of servers in the sandbox; `None` if they use no simulated CPU time.
     pub fn cpu_costs(&self) -> Option<CpuCosts> {
         let [calls, system_call, kilobyte] = CALIBRATION.map(|it| self.settings.duration(it.0));
         (self.is_measured() && !self.settings.has("no-cpu-model")).then_some(CpuCosts {
@@ -485,7 +485,7 @@ impl Options {
         self.settings.duration("client-timeout").expect("it has a default")
     }
 
-    /// How long a patient client waits, if there are any.
+    /// The longer timeout that a quarter of the clients use, if the script sets one.
     pub fn patient_timeout(&self) -> Option<Duration> {
         self.settings.duration("patient-timeout")
     }
@@ -495,7 +495,8 @@ impl Options {
         self.settings.duration("bursts").filter(|interval| !interval.is_zero())
     }
 
-    /// The longest that `converge` goes on after recovery, if not until recovery is due.
+    /// How long `converge` continues after the cluster has recovered. With `None`, it continues
+    /// until the recovery deadline.
     pub fn linger(&self) -> Option<Duration> {
         self.settings.duration("linger")
     }
@@ -538,17 +539,17 @@ impl Options {
         self.settings.has("gateway")
     }
 
-    /// Whether each connection of the clients draws a dialect.
+    /// Whether each client connection uses a random set of protocol features.
     pub fn dialects(&self) -> bool {
         self.settings.has("dialects")
     }
 
-    /// Whether members map their databases.
+    /// Whether members memory-map their databases.
     pub fn mmap(&self) -> bool {
         self.settings.has("mmap")
     }
 
-    /// If members read all values from their files: how many of four reads the page cache serves.
+    /// With `option stored-values`, how many of every four reads the page cache serves.
     pub fn stored_value_hits(&self) -> Option<u64> {
         Some(match self.settings.words("stored-values").first()?.as_str() {
             "uncached" => 0,
@@ -557,7 +558,7 @@ impl Options {
         })
     }
 
-    /// Whether members hand to workers even what concerns only a few keys.
+    /// Whether members use worker threads even for requests with only a few keys.
     pub fn small_steps(&self) -> bool {
         self.settings.has("small-steps")
     }
@@ -617,36 +618,38 @@ impl Options {
         }
     }
 
-    /// The names of the defects that are planted into the members, with commas between.
+    /// The names of the planted bugs that are enabled, separated by commas.
     pub fn planted(&self) -> Option<&str> {
         self.settings.text("planted").filter(|names| *names != "none")
     }
 
-    /// The exemptions that checkers do not grant.
+    /// The exemptions that the script has turned off.
     pub fn withheld(&self) -> Vec<Exemption> {
         let names = self.settings.words("without-exemption").iter();
         names.map(|name| Exemption::named(name).expect("the parser knows the names")).collect()
     }
 
-    /// The names of the known defects that the run does not work around.
+    /// The known bugs of etcd that the run tries to trigger instead of avoiding them.
     pub fn reproduced(&self) -> impl Iterator<Item = &str> {
         self.settings.text("reproduce").into_iter().flat_map(|names| names.split_terminator(','))
     }
 
-    /// In `option reproduce=`, every defect.
+    /// In `option reproduce=`, this word stands for every known bug.
     pub const ALL: &str = Policy::ALL;
 
-    /// Whether the run must not work around the known defect with this name.
+    /// Whether the run must not work around the known bug with this name.
     pub fn reproduces(&self, defect: &str) -> bool {
         self.reproduced().any(|name| name == defect || name == Options::ALL)
     }
 
-    /// The known defects whose findings do not fail the run, unless it reproduces them.
+    /// The known bugs whose findings do not fail the run, unless `option reproduce=` names them
+    /// too.
     pub fn accepted(&self) -> impl Iterator<Item = &str> {
         self.settings.text("accept").into_iter().flat_map(|names| names.split_terminator(','))
     }
 
-    /// In `option accept=`, the defects that no patch of the server's minor version fixes.
+    /// In `option accept=`, this word stands for the bugs that no patch of the server's minor
+    /// version fixes.
     pub const UNFIXED: &str = Policy::UNFIXED;
 
     /// When the run ends at the latest.

@@ -1,12 +1,12 @@
-//! What a world offers for *sidecars*: applications that run on a member's host, such as an
-//! operator's scripts. They save and restore snapshots without the runner, which must read from the
-//! disks what they have done.
+//! A world's support for *sidecars*: applications that run on a member's host, such as an
+//! operator's scripts. Sidecars save and restore snapshots by themselves, so the runner has to read
+//! the disks to learn what they have done.
 
 use detsim_record::{Imported, MemberIndex, Time};
 
 use crate::{CallId, Launch};
 
-/// What is in a database file of etcd, such as a snapshot.
+/// A summary of an etcd database file, such as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     /// A hash of its keys, leases, users and alarms. A restore does not change it.
@@ -30,7 +30,7 @@ pub struct DataDirectory {
     pub inode: u64,
     /// The ID of its cluster.
     pub cluster: u64,
-    /// Its database, if a restore has made it and no entry was added since.
+    /// The directory's database, if a restore has created it and no entry was added since.
     pub restored: Option<Database>,
 }
 
@@ -43,14 +43,15 @@ pub trait Sidecars {
     fn answer(&mut self, command: CallId, code: u8, line: &str);
     /// The data directory that a member would find with this launch.
     fn data_directory(&self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory>;
-    /// What is in a saved snapshot, unless it is damaged or was imported.
+    /// The summary of a saved snapshot; `None` if it is damaged or was imported.
     fn saved_database(&self, snapshot: &str) -> Option<Database>;
     /// The path and the text of a file on a host's disk, or of each file in a directory.
     fn read_files(&self, path: &str, host: MemberIndex) -> Vec<(String, String)>;
-    /// Begins to copy a file or a directory. Returns when it is durable, or why it fails.
+    /// Begins to copy a file or a directory. Returns the time at which the copy is durable, or an
+    /// error message.
     fn copy(&mut self, path: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String>;
-    /// The same for a text.
+    /// Like `copy`, but writes this text to the file.
     fn write_file(&mut self, path: &str, text: &str, to: MemberIndex) -> Result<Time, String>;
-    /// The same for a saved snapshot.
+    /// Like `copy`, but writes the saved snapshot with this name to the file.
     fn copy_snapshot(&mut self, path: &str, name: &str, to: MemberIndex) -> Result<Time, String>;
 }

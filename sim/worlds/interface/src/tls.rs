@@ -1,5 +1,5 @@
-//! What simulated clients need from an implementation of TLS. Only worlds of real servers supply
-//! one, so the others need no library for it.
+//! The TLS operations that simulated clients need. Only worlds with real servers implement them, so
+//! the other worlds need no TLS library.
 
 use std::fmt::Debug;
 use std::io;
@@ -22,10 +22,10 @@ pub trait Encryption: Debug + Send {
     ///
     /// If the session has failed.
     fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()>;
-    /// Appends what `records` carry to `plain`.
+    /// Decrypts `records`, and appends the plaintext to `plain`.
     ///
     /// # Errors
     ///
-    /// For an alert, `close_notify` among them.
+    /// If the server has sent an alert, including `close_notify`.
     fn decrypt(&mut self, records: &[u8], plain: &mut Vec<u8>) -> io::Result<()>;
 }

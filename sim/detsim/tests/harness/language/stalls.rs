@@ -12,7 +12,7 @@ fn a_stall_that_means_nothing_is_refused() {
         ("longest=0s", "`longest=` must be more than 0s"),
         ("salt=1 longest=1ms", "found `salt=1`"),
         ("functions=3 function=f longest=1ms", "found `function=f`"),
-        ("function=\"\" longest=1ms", "the end of a function's name"),
+        ("function=\"\" longest=1ms", "the end of a Go function's name"),
     ] {
         let text = format!("cluster n1\nstall n1 {settings}\n");
         let error = parse("", &text, VOCABULARY).unwrap_err()[0].to_string();

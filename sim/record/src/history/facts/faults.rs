@@ -5,9 +5,9 @@ use crate::{Effect, Fault, FaultEvent, FaultKind, NemesisEvent, Time};
 /// The faults of a run, each list ordered by their beginnings.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// Those with a duration.
+    /// The faults that have a duration.
     pub lasting: Vec<LastingFault>,
-    /// Those without, such as a reset of connections.
+    /// The instantaneous faults, such as a reset of connections.
     pub instant: Vec<InstantFault>,
     /// When a fault ended for only some of its members or links.
     pub(super) narrowed: Vec<Time>,
@@ -20,13 +20,14 @@ pub struct LastingFault {
     pub fault: Fault,
     /// When it began.
     pub from: Time,
-    /// When it ended for all of them; `Time::NEVER` if it did not.
+    /// When the fault ended on all its members and links; `Time::NEVER` if it did not.
     pub to: Time,
     /// When its after-effects ended; never before `to`.
     pub felt_until: Time,
-    /// What it did; empty until it has ended.
+    /// The counts of the fault's effects; empty until it has ended.
     pub effect: Effect,
-    /// Whether a process or a tool ended with it, as at a crash point.
+    /// Whether a process or a tool was killed at the moment at which the fault ended, as at a crash
+    /// point.
     pub ended_in_crash: bool,
 }
 
@@ -47,7 +48,8 @@ impl LastingFault {
 }
 
 impl Faults {
-    /// Whether a member's files were damaged by a time, so that correct members may differ.
+    /// Whether any member's files were damaged up to this time. Correct members may then have
+    /// different data.
     pub fn has_damaged(&self, by: Time) -> bool {
         self.all().any(|(at, fault)| fault.kind.is_damage() && at <= by)
     }

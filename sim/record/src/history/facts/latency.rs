@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use crate::{Call, History, Time};
 
-/// Nanoseconds from when a put was due to the arrival of its event, within a period, for
-/// watches that already existed at that time.
+/// Returns the latency of each watch event within a period, in nanoseconds. It is measured from
+/// when the put was due to be sent. Watches that were created after that time do not count.
 pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
     let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
     let written = operations.filter_map(|it| match (&it.call, it.reply()) {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::Facts;
 use crate::{MemberIndex, RaftRole, RaftState, Time};
 
-/// The time in which one member took itself for the leader of a term. Two can overlap, because a
-/// deposed leader may learn of its successor late.
+/// An interval in which a member considered itself the leader of a term. Two such intervals can
+/// overlap, because a deposed leader may learn of its successor late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The cluster ID.
@@ -45,7 +45,8 @@ impl Facts {
                 open.remove(&member);
             }
             if leads {
-                // No raft state records the end of a process, but one may have the same time.
+                // The end of a process is not among the Raft states, so look it up. It may have the
+                // same time as this state.
                 let ended = self.processes.ends(member).find(|ended| at <= *ended);
                 let until = ended.unwrap_or(Time::NEVER);
                 open.insert(member, all.len());

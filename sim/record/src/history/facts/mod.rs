@@ -1,8 +1,9 @@
-//! What a run's events amount to: when processes ran, which faults were active, who led, which
-//! requests are writes, and when clients were not served.
+//! Derives facts from a run's raw events: when processes ran, which faults were active, who led,
+//! which requests are writes, and when clients were not served.
 //!
-//! Checkers, goals, figures and pages ask here, so that they cannot disagree. Health and membership
-//! need deadlines and a model, so the judge derives them from these facts.
+//! Checkers, coverage goals, measurements and reports all use these facts, so that they cannot
+//! disagree. A member's health and the membership also depend on deadlines and on the model, so
+//! `detsim_judge` derives those.
 
 mod faults;
 mod latency;
@@ -95,8 +96,8 @@ impl Facts {
         facts
     }
 
-    /// When a member lost its clients' connections without telling them: with its power, or because
-    /// a fault made them half-open.
+    /// The times at which a member lost its client connections without notifying the clients: in a
+    /// power loss, or through a `half-open` fault.
     pub fn unnoticed_disconnections(&self) -> impl Iterator<Item = (Time, MemberIndex)> {
         let half_open =
             self.faults.instant.iter().filter(|it| it.fault.kind == FaultKind::HalfOpen);
@@ -123,8 +124,9 @@ impl Facts {
             .chain(self.processes.forced().map(|process| process.from))
     }
 
-    /// Since when nothing has disturbed the run before `until`, and the hosts that matter have kept
-    /// their processes. `None` while one of them is down or a fault is active.
+    /// The start of the undisturbed period that ends at `until`. In that period no fault was in
+    /// effect, no data was replaced, and no host for which `matters` holds has restarted. `None` if
+    /// such a host is down, or a fault is active, at `until`.
     pub fn undisturbed_since(
         &self,
         until: Time,

@@ -1,4 +1,4 @@
-//! When clients sent requests and none of them succeeded.
+//! Finds outages: the intervals in which clients sent requests and none of them succeeded.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub struct Outage {
     pub lasts: Duration,
     /// When it began.
     pub from: Time,
-    /// The first request that it held up.
+    /// The first request that waited or failed in the outage.
     pub first: OpId,
     /// Whether clients were served again afterwards.
     pub has_ended: bool,
@@ -29,23 +29,24 @@ impl Outage {
         self.from.after(self.lasts)
     }
 
-    /// Whether it never ended, and is more than a request in flight at the end of the run.
+    /// Whether the outage never ended. A request that was merely in flight at the end of the run is
+    /// too short to count.
     pub fn is_open(&self) -> bool {
         !self.has_ended && self.lasts >= Outage::NOTABLE
     }
 }
 
-/// What reports say of several outages. The worse of two summaries is the greater.
+/// Summarizes several outages for reports. A worse summary compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OutageSummary {
-    /// Whether one of them never ended. That need not be the longest.
+    /// Whether some outage never ended. That need not be the longest one.
     pub has_open: bool,
-    /// The longest.
+    /// The longest outage.
     pub longest: Outage,
 }
 
 impl OutageSummary {
-    /// `None` if there is no outage, because there was no request.
+    /// Summarizes these outages; `None` if there is none, which means that there was no request.
     pub fn of(outages: impl Iterator<Item = Outage> + Clone) -> Option<OutageSummary> {
         let has_open = outages.clone().any(|outage| outage.is_open());
         Some(OutageSummary { has_open, longest: outages.max()? })

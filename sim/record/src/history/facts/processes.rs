@@ -10,24 +10,25 @@ use crate::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Time};
 /// The processes of members and applications. Each list is in the order of its beginnings.
 #[derive(Clone, Debug, Default)]
 pub struct Processes {
-    /// One for each start of a process.
+    /// One item for each start of a process.
     pub uptimes: Vec<Uptime>,
-    /// One for each end of a process. The time before a host's first start is not listed.
+    /// One item for each end of a process. The time before a host's first start is not listed.
     pub downtimes: Vec<Downtime>,
-    /// One for each request to stop.
+    /// One item for each request to stop gracefully.
     pub shutdowns: Vec<Shutdown>,
-    /// When which host lost power.
+    /// The time and the host of each power loss.
     pub power_losses: Vec<(Time, MemberIndex)>,
-    /// When hosts got other data.
+    /// Each replacement of a host's data directory.
     pub data_changes: Vec<DataChange>,
-    /// By host, the times of all starts, ends and changes of data. Each reply is looked up here.
+    /// For each host, the sorted times of all starts, ends and data changes. `serving` is called
+    /// for every response, so it needs this index.
     changes: BTreeMap<MemberIndex, Vec<Time>>,
 }
 
-/// The life of one process.
+/// The lifetime of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Uptime {
-    /// Where it ran.
+    /// The host on which the process ran.
     pub host: MemberIndex,
     /// When it started.
     pub from: Time,
@@ -64,9 +65,9 @@ pub struct Shutdown {
 pub struct DataChange {
     /// The host.
     pub host: MemberIndex,
-    /// When.
+    /// The time of the replacement.
     pub at: Time,
-    /// What it has now.
+    /// The data that the host has from then on.
     pub data: NewData,
 }
 
@@ -99,7 +100,7 @@ impl Processes {
         self.power_losses.iter().filter(move |(_, own)| *own == host).map(|(at, _)| *at)
     }
 
-    /// When a host got other data.
+    /// The times at which a host's data directory was replaced.
     pub fn data_changed(&self, host: MemberIndex) -> impl Iterator<Item = Time> {
         self.data_changes.iter().filter(move |change| change.host == host).map(|change| change.at)
     }
@@ -120,8 +121,8 @@ impl Processes {
         self.downtimes.iter().any(|down| down.host == host && down.from <= from && lasts(down))
     }
 
-    /// Since when an operation's member has had the process and the data that served it. That time
-    /// names the process. `None` if either changed during the operation.
+    /// Identifies the process and the data that served an operation, by the time of their last
+    /// change. `None` if the member restarted, or its data was replaced, during the operation.
     pub fn serving(&self, operation: &Operation) -> Option<Time> {
         let changes = self.changes.get(&operation.member).map_or(&[][..], Vec::as_slice);
         let earlier = &changes[..changes.partition_point(|at| *at <= operation.completed)];
@@ -129,7 +130,8 @@ impl Processes {
         (last <= operation.invoked).then_some(last)
     }
 
-    /// The host that has a member's data at a time, if one follows the copies of its disk.
+    /// The host that holds a member's data at a time. That is another host if the member's disk was
+    /// copied there.
     pub fn host_of_data(&self, member: MemberIndex, at: Time) -> MemberIndex {
         let earlier = self.data_changes.iter().take_while(|change| change.at <= at);
         earlier.fold(member, |host, change| {
@@ -166,7 +168,8 @@ impl Processes {
             }
             FaultEvent::Happens { ref fault, .. } if fault.kind == FaultKind::Stop => {
                 for &host in &fault.members {
-                    // `restart` only starts a member that is down.
+                    // If the same event starts the host, then `restart` found the member down and
+                    // stopped nothing.
                     if !event.fault_events.contains(&FaultEvent::Started(host)) {
                         // Within one event, the end of a process is listed before its cause.
                         let has_ended = event.fault_events.contains(&FaultEvent::Ended(host));

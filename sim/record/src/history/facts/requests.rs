@@ -2,7 +2,7 @@
 
 use crate::{Call, Txn, TxnOp};
 
-/// The requests that a measure is about.
+/// A class of requests whose performance can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum RequestClass {
@@ -37,7 +37,8 @@ impl RequestClass {
         ("all", RequestClass::All),
     ];
 
-    /// Whether a request is of this class. None is of the class of watch events.
+    /// Whether a request belongs to this class. `Watch` contains no request, because it measures
+    /// events.
     pub fn contains(self, call: &Call) -> bool {
         let own = match call {
             Call::Put(_) => RequestClass::Put,
@@ -58,12 +59,13 @@ impl RequestClass {
 }
 
 impl Call {
-    /// Whether it is a put, a delete, or a transaction that has one on some path.
+    /// Whether the call is a put, a delete, or a transaction with one of those in any branch.
     pub fn is_write(&self) -> bool {
         matches!(self, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)) && !self.is_read()
     }
 
-    /// What it is called if it is an operator's request that changes a member: `a compaction`.
+    /// Names a maintenance or membership request for use in a sentence: `a compaction`. `None` for
+    /// other calls.
     pub fn maintenance(&self) -> Option<&'static str> {
         Some(match self {
             Call::Compact { .. } => "a compaction",
@@ -78,7 +80,7 @@ impl Call {
         })
     }
 
-    /// Whether it is a put, or a transaction that has one on some path.
+    /// Whether the call is a put, or a transaction with a put in any branch.
     pub fn may_put(&self) -> bool {
         match self {
             Call::Put(_) => true,
@@ -87,7 +89,7 @@ impl Call {
         }
     }
 
-    /// Whether it goes through the raft log.
+    /// Whether the call goes through the Raft log.
     pub fn is_proposal(&self) -> bool {
         match self {
             Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
@@ -97,8 +99,8 @@ impl Call {
         }
     }
 
-    /// Whether it is a proposal to the store of keys and leases: a write, a compaction, a grant, a
-    /// revocation, or a transaction with a nested one.
+    /// Whether the call is a proposal that concerns keys or leases: a write, a compaction, a grant,
+    /// a revocation, or a transaction with a nested one.
     pub fn is_mutation(&self) -> bool {
         match self {
             Call::Compact { .. } | Call::LeaseGrant { .. } | Call::LeaseRevoke { .. } => true,
@@ -107,7 +109,7 @@ impl Call {
         }
     }
 
-    /// Whether it reads keys from whatever state its member has.
+    /// Whether the call reads keys from its member's local state, without a quorum.
     pub fn is_serializable_read(&self) -> bool {
         match self {
             Call::Range(range) => range.serializable,
@@ -116,21 +118,23 @@ impl Call {
         }
     }
 
-    /// Whether it reads keys after a read index (Ongaro's thesis, section 6.4).
+    /// Whether the call reads keys after obtaining a read index (Ongaro's thesis, section 6.4).
     pub fn is_linearizable_read(&self) -> bool {
         matches!(self, Call::Range(_) | Call::Txn(_))
             && !self.is_proposal()
             && !self.is_serializable_read()
     }
 
-    /// Whether it has a place in the linear order of the store, and so needs a quorum.
+    /// Whether the call takes part in the store's linear order, and so needs a quorum.
     pub fn is_linearizable(&self) -> bool {
         self.is_mutation() || self.is_linearizable_read()
     }
 }
 
 impl Txn {
-    /// Whether etcd serves it without the log. It does not look into nested transactions for that.
+    /// Whether the transaction has only ranges, so that etcd serves it without the Raft log. etcd
+    /// does not look into nested transactions to decide that, so any nested one goes through the
+    /// log.
     pub fn has_only_ranges(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
     }

@@ -10,7 +10,6 @@ use detsim::language::value::Entry;
 use detsim::run::VOCABULARY;
 use detsim_record::{Authority, Definition, Exemption, Rule, Verdict};
 
-const RULES_PAGE: &str = "rules.md";
 const BEGINS: &str = "<!-- generated: ";
 const ENDS: &str = "<!-- end -->";
 
@@ -26,33 +25,24 @@ fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N
     text
 }
 
-fn code<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    Vec::from_iter(names.into_iter().map(|name| format!("`{name}`"))).join(", ")
+fn code(name: &str) -> String {
+    format!("`{name}`")
 }
 
 fn entries(kind: &str, entries: &[Entry]) -> String {
-    let row = |entry: &Entry| {
-        let parameters = code(entry.parameters.iter().map(|parameter| parameter.name));
-        [code([entry.name]), entry.meaning.to_owned(), parameters]
-    };
-    table([kind, "what happens", "parameters"], entries.iter().map(row))
+    let row = |entry: &Entry| [code(entry.name), entry.meaning.to_owned()];
+    table([kind, "what happens"], entries.iter().map(row))
 }
 
 /// A section for each checker, and then for each other name that findings begin with.
 fn rules() -> String {
     let row = |rule: Rule| {
         let entry = rule.entry();
-        [
-            code([entry.name]),
-            Verdict::from(entry.severity).name().to_owned(),
-            entry.summary.to_owned(),
-            entry.source.to_string(),
-            code(rule.exemptions().map(Exemption::name)),
-        ]
+        [code(entry.name), Verdict::from(entry.severity).name().to_owned(), entry.summary.to_owned()]
     };
     let section = |name: &str| {
         let about = name.parse().map(|checker: Checker| format!("{}\n\n", checker.description()));
-        let heads = ["rule", "severity", "finds", "source", "exemptions"];
+        let heads = ["rule", "severity", "violation"];
         let rules = table(heads, Rule::of_checker(name).map(row));
         format!("### {name}\n\n{}{rules}", about.unwrap_or_default())
     };
@@ -67,17 +57,10 @@ fn generate(topic: &str) -> String {
         "rules" => rules(),
         "workloads" => entries("workload", VOCABULARY.workloads),
         "nemeses" => entries("nemesis", VOCABULARY.nemeses),
-        "checkers" => {
-            let row = |checker: &Checker| {
-                let name = checker.name();
-                [format!("[`{name}`]({RULES_PAGE}#{name})"), checker.description().to_owned()]
-            };
-            table(["checker", "checks"], Checker::ALL.iter().map(row))
-        }
         "exemptions" => {
             let row = |exemption: &Exemption| {
                 let Definition { name, cause, scope, end } = exemption.definition();
-                [&code([name]), cause, scope, end].map(str::to_owned)
+                [&code(name), cause, scope, end].map(str::to_owned)
             };
             table(["exemption", "cause", "what it waives", "ends"], Exemption::ALL.iter().map(row))
         }

@@ -38,7 +38,11 @@ fn entries(kind: &str, entries: &[Entry]) -> String {
 fn rules() -> String {
     let row = |rule: Rule| {
         let entry = rule.entry();
-        [code(entry.name), Verdict::from(entry.severity).name().to_owned(), entry.summary.to_owned()]
+        [
+            code(entry.name),
+            Verdict::from(entry.severity).name().to_owned(),
+            entry.summary.to_owned(),
+        ]
     };
     let section = |name: &str| {
         let about = name.parse().map(|checker: Checker| format!("{}\n\n", checker.description()));

@@ -128,9 +128,10 @@ impl Reader {
             && let Some((app, host)) =
                 self.sidecars.iter().find(|it| crate::apps::hosts_of(action).contains(&&it.0))
         {
-            let what =
-                format!("{app} shares the disk, links, clocks and power of {host}: name {host} \
-                    instead");
+            let what = format!(
+                "{app} shares the disk, links, clocks and power of {host}: name {host} \
+                    instead"
+            );
             return invalid(column, what);
         }
         self.parser.end().map(|()| statement)

@@ -41,8 +41,10 @@ impl Reader {
                 // Open the loop even though it is invalid, so that its `end` causes no second
                 // error.
                 self.repeats.push(OpenRepeat { line, rounds: 1, statements });
-                let what = format!("`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested \
-                    loops multiply");
+                let what = format!(
+                    "`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested \
+                    loops multiply"
+                );
                 return parsed.and(invalid(column, what));
             }
         }

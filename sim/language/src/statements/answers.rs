@@ -106,8 +106,11 @@ const EVENTS: Word<Vec<String>> = Word(KEYS.0, KEYS.1, |events| TEXT.text(&event
 const CODE: Custom<String> =
     Custom { words: || CODES.to_vec(), ..name(|it| it.word_of("a gRPC status code", &CODES)) };
 
-const SELECTOR: Word<String> =
-    Word("a metric's name with optional labels, like \"etcd_server_has_leader\"", selector, QUOTED.2);
+const SELECTOR: Word<String> = Word(
+    "a metric's name with optional labels, like \"etcd_server_has_leader\"",
+    selector,
+    QUOTED.2,
+);
 const METRIC: Word<Comparison> = Word(
     "a comparison of a metric with a number or another metric, like \"etcd_server_has_leader = 1\"",
     |text| {

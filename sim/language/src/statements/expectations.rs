@@ -128,8 +128,13 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
         ("median", _) => MAX / 2,
         (_, Some(number)) => match percent(&format!("{number}%")) {
             Some(share @ 1..) => share,
-            _ => return invalid(column, "a percentile must be above p0 and at most p100, like \
-                `p99.9`"),
+            _ => {
+                return invalid(
+                    column,
+                    "a percentile must be above p0 and at most p100, like \
+                `p99.9`",
+                );
+            }
         },
         _ => {
             parser.note_expected("a percentile like `p99`", PERCENTILE.words());

@@ -100,7 +100,8 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 impl fmt::Display for Flag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = flags::short(&self.name);
-        let is_odd = |value| !flags::values(&self.name).accepts(value) || looks_misspelt(&self.name);
+        let is_odd =
+            |value| !flags::values(&self.name).accepts(value) || looks_misspelt(&self.name);
         match self.choices.as_slice() {
             [value] if value.contains('|') || is_odd(value) => {
                 write!(f, " {name}={}", quoted(value))

@@ -65,16 +65,23 @@ pub const CERTIFICATE: Then<&[Parameter]> = Then(
         let names = settings.text("names").unwrap_or_default().replace(OWN_NAME, "");
         check_variables(parser, &names)?;
         names.is_ascii().then_some(()).ok_or("`names=` must have only ASCII characters")?;
-        check_authority(parser, settings.text("by").ok_or("`certificate` needs an authority: add \
-            `by=ca`")?)
+        check_authority(
+            parser,
+            settings.text("by").ok_or(
+                "`certificate` needs an authority: add \
+            `by=ca`",
+            )?,
+        )
     },
 );
 
 pub const TRUST: Then<&[Parameter]> = Then(
     &[FILE, parameter("authorities", ValueType::Text, "authority names, separated by commas")],
     |parser, settings| {
-        let names = settings.text("authorities").ok_or("`trust` needs `authorities=` with the \
-            names to trust")?;
+        let names = settings.text("authorities").ok_or(
+            "`trust` needs `authorities=` with the \
+            names to trust",
+        )?;
         names.split(',').try_for_each(|name| check_authority(parser, name))
     },
 );
@@ -92,7 +99,8 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
     |_, settings| match (settings.words("by").len(), settings.words("restart").len()) {
         (1, ..=1) => Ok(()),
         _ => Err("`supervise` needs one supervisor in `by=`, and at most one policy in \
-            `restart=`".to_owned()),
+            `restart=`"
+            .to_owned()),
     },
 );
 

@@ -293,8 +293,11 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     let column = parser.column();
     let expect = ANSWERS.parse(parser)?;
     if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
-        return invalid(column, "`watch-cancel` has no response to check: put `watch-events` above \
-            it");
+        return invalid(
+            column,
+            "`watch-cancel` has no response to check: put `watch-events` above \
+            it",
+        );
     }
     Ok(Operation { request, via, timeout, name, expect })
 }
@@ -420,7 +423,12 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
     }
     let is_whole =
         |request: &Request| !matches!(request, Request::Get { how, .. } if how.has("streamed"));
-    let request = Check(REQUEST, is_whole, "a transaction cannot stream a range: remove \
-        `streamed`").parse(parser)?;
+    let request = Check(
+        REQUEST,
+        is_whole,
+        "a transaction cannot stream a range: remove \
+        `streamed`",
+    )
+    .parse(parser)?;
     if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
 }

@@ -283,8 +283,10 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
     ),
     |parser, sizes| match parser.members.len() {
         most if sizes.iter().all(|size| (1..=most).contains(size)) => Ok(()),
-        most => Err(format!("`size=` must be from 1 to {most}, the number of members in this \
-            line")),
+        most => Err(format!(
+            "`size=` must be from 1 to {most}, the number of members in this \
+            line"
+        )),
     },
 );
 

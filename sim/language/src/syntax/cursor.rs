@@ -301,7 +301,13 @@ impl Parser {
 }
 
 /// Rejects the value of a setting. For a list, it suggests a correction of the first wrong word.
-fn wrong_value<T>(column: u32, name: &str, found: &str, expected: &str, valid: &[&str]) -> Parsed<T> {
+fn wrong_value<T>(
+    column: u32,
+    name: &str,
+    found: &str,
+    expected: &str,
+    valid: &[&str],
+) -> Parsed<T> {
     let wrong = found.split(',').find(|word| !valid.contains(word)).unwrap_or_default();
     let suggestion = did_you_mean(wrong, valid.iter().copied());
     invalid(column, format!("`{name}=` expects {expected}, found `{found}`{suggestion}"))

@@ -38,8 +38,11 @@ pub(crate) const PERCENT: Word<u32> =
     Word("a percentage like `2.5%`", value::percent, |it| value::show_percent(*it));
 pub(crate) const NUMBER: Word<u64> = natural();
 pub(crate) const INTEGER: Word<i64> = plain("a whole number");
-pub(crate) const POSITIVE: Word<u32> =
-    Word("a number from 1 to 4294967295", |it| it.parse().ok().filter(|it| *it > 0), u32::to_string);
+pub(crate) const POSITIVE: Word<u32> = Word(
+    "a number from 1 to 4294967295",
+    |it| it.parse().ok().filter(|it| *it > 0),
+    u32::to_string,
+);
 /// The text of a setting. The printer adds quotes only where they are needed.
 pub(crate) const TEXT: Word<String> =
     Word("a value", |it| Some(it.to_owned()), |it| quoted_if_needed(it));

@@ -129,12 +129,19 @@ pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) ->
 
 /// The most serious fault of a nemesis event, if it has one. A member that is up again by `now` is
 /// described as restarted.
-fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<FaultPhrase<'a>> {
+fn main_fault<'a>(
+    history: &History,
+    event: &'a NemesisEvent,
+    now: Time,
+) -> Option<FaultPhrase<'a>> {
     let is_back = |member: &MemberIndex| {
         history.facts().processes.starts(*member).any(|at| (event.at..=now).contains(&at))
     };
-    let one =
-        |phrase, member: &MemberIndex| FaultPhrase { phrase, members: [*member].into(), links: &[] };
+    let one = |phrase, member: &MemberIndex| FaultPhrase {
+        phrase,
+        members: [*member].into(),
+        links: &[],
+    };
     let has_exited = |member: &MemberIndex| {
         history.own_exits().any(|it| (it.at, it.member) == (event.at, *member))
     };

@@ -9,7 +9,9 @@ use crate::{Call, Claim, Finding, History, Internals, ProcessExit, Rule, RunReco
 pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let name = finding.signature();
     let detail = match finding.known_rule() {
-        Some(Rule::ReplicaDivergence) => divergence_point(&run.internals, finding).map(str::to_owned),
+        Some(Rule::ReplicaDivergence) => {
+            divergence_point(&run.internals, finding).map(str::to_owned)
+        }
         Some(Rule::NotAllowed) => request(&run.history, finding).map(str::to_owned),
         Some(Rule::AppTwoHolders | Rule::AppTwoLiveHolders | Rule::PausedHolder) => {
             contested_resource(&run.history, finding)

@@ -30,8 +30,7 @@ macro_rules! checkers {
 }
 
 checkers! {
-    /// Each operation took effect once, between its request and its response, with the right
-    /// result.
+    /// Each operation took effect once, between its request and response, with the right result.
     Linearizability "linearizability";
     /// Responses about alarms, leases, versions and locks agree with the Raft log.
     Log "log";

@@ -5,6 +5,8 @@
 //! A world has [`Hosts`], [`Faults`] and [`Clients`], and may have [`Backups`] and be a
 //! [`Simulation`]. A script that needs more than its world's capabilities is skipped before it
 //! starts.
+//!
+//! Long because it is the whole contract between the runner and a world.
 
 pub mod interner;
 pub mod options;
